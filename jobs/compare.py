@@ -5,7 +5,8 @@
     pixel-quorum compare out=runs/bf16 against=runs/fp32
 
 Only rows with the same model, players, masking and metric are paired. Other rows are counted and
-left out. Use across=[model] to compare two models. The command writes drift.parquet, drift.csv,
+left out. A warning names any other setting in which paired rows differ, such as the target. Use
+across=[model] to compare two models. The command writes drift.parquet, drift.csv,
 drift.md and report/drift.html into `out`. The exit status is 3 if a threshold of `fail_if` is
 exceeded.
 """
@@ -82,7 +83,9 @@ def main(settings: dict[str, Any]) -> None:
     run = open_rows(config.out, CURVES, config.rows)
     against_run = open_rows(config.against, CURVES, config.rows)
     filters = (config.where, config.against_where)
-    pairs = match_rows(run, against_run, across=config.across, where=filters)
+    pairs = match_rows(
+        run, against_run, across=config.across, where=filters, plugins=config.plugins
+    )
     drift = compute_drift(pairs, config.top)
     agreements = agreement.summarize_agreement(drift, confidence=config.confidence)
     notes = pairs.format_notes((f"out={run.out}", f"against={against_run.out}"))

@@ -69,7 +69,7 @@ def main(settings: dict[str, Any]) -> None:
         settings = settings | {"judge": get_component_name(metric)}
     question = read_options(DecisionQuestion, settings)
     run = open_rows(config.out, CURVES, config.rows)
-    directions = read_metric_directions(run.read_all_metadata())
+    directions = read_metric_directions(run.read_stored_settings())
     results = PairedResults(question=question, directions=directions)
     results.add_rows(run.read(question.columns))
     images = results.list_common_images()

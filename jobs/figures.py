@@ -112,7 +112,7 @@ def draw_grids(config: FiguresConfig, styles: "MethodStyles") -> "Iterator[tuple
         stored = stored.select(select_subset(run, stored.rows, config.subset, config.plugins))
         images = [(shard, key) for _, shard, key in stored.get_first_images(N_GRID_IMAGES)]
     rows_by_image = [read_image_rows(run, key, shard, with_heat=True) for shard, key in images]
-    names = build_group_names(list(chain(*rows_by_image)), run.read_all_metadata())
+    names = build_group_names(list(chain(*rows_by_image)), run.read_stored_settings())
     gallery = OrderGallery(run, names, config.plugins)
     entries = [gallery.build_entry(rows, build_cells) for rows in rows_by_image]
     for entry in entries:

@@ -56,7 +56,7 @@ def main(settings: dict[str, Any]) -> None:
     all_rows = read_image_rows(run, config.key, config.shard)
     rows = _select_methods(all_rows, config.only, config.key)
     styles = MethodStyles.load(run, [row["method"] for row in all_rows])
-    gallery = OrderGallery(run, build_group_names(rows, run.read_all_metadata()), config.plugins)
+    gallery = OrderGallery(run, build_group_names(rows, run.read_stored_settings()), config.plugins)
     entry = gallery.build_entry(rows, image_figure.build_panels)
     if not any(view.items for view in entry.views):
         causes = " ".join(end_sentence(error) for error in entry.errors)

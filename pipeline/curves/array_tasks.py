@@ -182,7 +182,7 @@ def _discard_unrequested_rows(directory: str, settings: Settings) -> None:
     with Lock(run, wait_s=read_options(RunOptions, settings).lock.wait_s):
         scope = load_last_scope(run, CURVES)
         entries = scope.entries if scope and not was_joined_last(run) else ()
-        requested = [x for entry in entries for x in entry.provenance["fingerprints"].values()]
+        requested = [x for entry in entries for x in entry.settings.fingerprints.values()]
         discard_rows(run, lambda rows: ~np.isin(rows["fingerprint"].to_pylist(), requested))
 
 

@@ -45,9 +45,7 @@ def check_same_class_order(work: "Work") -> None:
     own = StoredSettings(class_names=list(work.classes.names))
     stored_names = {
         repr(stored.class_names): stored.class_names or work.data.names()
-        for stored in map(
-            StoredSettings.parse, RunDir(work.source_run, work.kind).read_all_metadata()
-        )
+        for stored in RunDir(work.source_run, work.kind).read_stored_settings()
         if stored.weights_hash.startswith(work.names["order_weights"])
     }
     for names in stored_names.values():

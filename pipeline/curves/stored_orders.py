@@ -1,30 +1,48 @@
 """Find the stored orders of another run that the setting `orders` refers to.
 
 The dataset, the players, the masking, the target and the methods must be the same in both runs. The
-model, the metric and the engine settings may differ. Components are compared by their class and
-fields, not by the names that the settings give them.
+model, the metric and the engine settings may differ.
 """
 
 import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import logging
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import asdict, dataclass, field, fields, replace
+from functools import partial
 from itertools import zip_longest
 from typing import NamedTuple
 
 import pyarrow.compute as pc
 
-from ..core.components import build_component, describe_component
 from ..core.components.options import Settings, read_options
 from ..core.storage import RunDir
-from ..data import build_dataset, get_dataset_fingerprint_settings
+from ..core.storage.provenance import StoredSettings
+from ..data import build_dataset
 from ..data.shards import Shards
 from ..errors import UsageError
+from ..studies.base.description import Describer, ResultDescription
+from ..studies.base.differences import (
+    INCIDENTAL_FIELDS,
+    Difference,
+    find_differences,
+    format_differences,
+)
 from ..studies.base.work import Row, resolve_target
 from .evaluation import Evaluation
 from .rows import CURVES
 from .transfer import GEOMETRY_KEYS
 
+logger = logging.getLogger(__name__)
+
+FREE_FIELDS = (
+    *INCIDENTAL_FIELDS,
+    *("model", "input.preprocessing", "input.given_preprocessing", "quantity.output"),
+    *("method.orders", "metric"),
+)
+"""The fields in which the run of the orders may differ from the run that scores them."""
+ANSWER_FIELD = "quantity.answer"
+"""A difference in this field gives only a warning."""
 ORIGIN_COLUMNS = (
     "fingerprint",
     "order_fingerprint",
@@ -53,15 +71,6 @@ class OrderSource:
     fingerprints: Mapping[str, str] = field(default_factory=dict)
 
 
-@dataclass(frozen=True)
-class _Metadata:
-    """The entries of a Parquet file's metadata that describe its orders."""
-
-    config: Settings | None = None
-    fingerprints: Mapping[str, str] | None = None
-    preprocessing: Settings = field(default_factory=dict)
-
-
 class SourceModel(NamedTuple):
     """The model with which stored orders were computed.
 
@@ -86,25 +95,17 @@ class StoredOrder(NamedTuple):
     source_model: SourceModel
 
 
-class OrderSettings(NamedTuple):
-    """The settings that determine orders, apart from the model, as comparable plain values.
-
-    Attributes:
-        shared: The description of the dataset, the target, the players and the masking.
-        methods: The description of each method, by its name.
-    """
-
-    shared: dict[str, object]
-    methods: dict[str, object]
-
-
 class RunVariant(NamedTuple):
-    """The Parquet files of a run with equal metadata. `preprocessing` is that of their orders."""
+    """The Parquet files of a run with equal metadata, and the descriptions of their results."""
 
-    fingerprints: Mapping[str, str]
-    preprocessing: Settings
+    stored: StoredSettings
     part_names: list[str]
-    order_settings: OrderSettings
+    results: list[ResultDescription]
+
+    @property
+    def preprocessing(self) -> Settings:
+        """That of the orders' model, even if these rows have scored them on another model."""
+        return self.stored.orders.get("preprocessing") or self.stored.preprocessing
 
 
 def resolve_stored_orders(settings: Settings) -> Settings:
@@ -135,12 +136,20 @@ def _look_up_orders(evaluation: Evaluation) -> OrderSource:
     selector = _parse_selector(evaluation.orders or "")
     data = build_dataset(vars(evaluation))
     run = RunDir(selector.run, CURVES)
-    wanted = _describe_order_settings(evaluation, data, evaluation.plugins)
-    variants = _read_run_variants(run, data, evaluation.plugins)
+    describe = partial(_describe_result, Describer(evaluation.plugins), data)
+    variants = _read_run_variants(run, describe)
+    requested = StoredSettings(
+        dataset=evaluation.dataset,
+        target=evaluation.target,
+        answer=evaluation.answer,
+        methods=evaluation.methods,
+        players=evaluation.players,
+        masking=evaluation.masking,
+    )
 
     orders_by_method = {}
-    for name in wanted.methods:
-        candidates = _find_matching_orders(run, variants, wanted, name)
+    for name in evaluation.methods:
+        candidates = _find_matching_orders(run, variants, describe(requested, name))
         orders_by_method[name] = _apply_selector(candidates, selector, name)
     model, weights, geometry = _get_only_source_model(run, orders_by_method)
     fingerprints = {
@@ -160,57 +169,32 @@ def _parse_selector(orders: Settings | str) -> OrderSource:
     return read_options(OrderSource, selector)
 
 
-def _describe_order_settings(
-    evaluation: Evaluation, data: Shards, plugins: Sequence[str]
-) -> OrderSettings:
-    """Extract the settings that determine orders. A class name is resolved with `data`."""
-    target = str(evaluation.target)
+def _describe_result(
+    describer: Describer, data: Shards, stored: StoredSettings, method: str
+) -> ResultDescription:
+    """Describe a method's result. If the target is the name of a class, `data` resolves it."""
+    target = str(stored.target)
     with suppress(UsageError):  # A name that the dataset lacks is compared as text.
         target = resolve_target(target, data.names() or [])
-    shared = {
-        "dataset": get_dataset_fingerprint_settings(evaluation.dataset),
-        "target": target,
-        "players": _describe_if_buildable(evaluation.players, plugins),
-        "masking": _describe_if_buildable(evaluation.masking or {}, plugins),
-    }
-    methods = {name: _describe_if_buildable(x, plugins) for name, x in evaluation.methods.items()}
-    return OrderSettings(shared, methods)
+    return describer.describe(replace(stored, target=target), method)
 
 
-def _describe_if_buildable(component_settings: Settings, plugins: Sequence[str]) -> object:
-    """Return a component's description, or its raw settings if it can no longer be built."""
-    try:
-        return describe_component(build_component(component_settings, allowed=plugins))
-    except UsageError:
-        return component_settings
-
-
-def _read_run_variants(run: RunDir, data: Shards, plugins: Sequence[str]) -> list[RunVariant]:
+def _read_run_variants(
+    run: RunDir, describe: Callable[[StoredSettings, str], ResultDescription]
+) -> list[RunVariant]:
     """Read the footer of every Parquet file of a run, and group the files by their metadata.
 
     Files without settings or fingerprints are skipped. `UsageError` is raised if no file remains.
     """
     part_names = run.list_parts()
-    by_part = zip(
-        part_names, run.map_part_paths(run.read_part_provenances, part_names), strict=True
-    )
+    settings_by_part = run.map_part_paths(run.read_part_settings, part_names)
     variants: dict[str, RunVariant] = {}
-    for part_name, metadata in ((name, x) for name, provenances in by_part for x in provenances):
-        stored = read_options(_Metadata, metadata)
-        if not stored.config or not stored.fingerprints:
-            continue
-        key = json.dumps(metadata, sort_keys=True)
-        if key not in variants:
-            evaluation = Evaluation.read(stored.config)
-            # These rows may themselves have scored the orders of another model.
-            source = _parse_selector(evaluation.orders) if evaluation.orders else stored
-            variants[key] = RunVariant(
-                stored.fingerprints,
-                source.preprocessing or stored.preprocessing,
-                [],
-                _describe_order_settings(evaluation, data, plugins),
-            )
-        variants[key].part_names.append(part_name)
+    for part_name, part_settings in zip(part_names, settings_by_part, strict=True):
+        for stored in (x for x in part_settings if x.dataset and x.fingerprints):
+            if stored.key not in variants:
+                results = [describe(stored, method) for method in stored.fingerprints]
+                variants[stored.key] = RunVariant(stored, [], results)
+            variants[stored.key].part_names.append(part_name)
     if not variants:
         raise UsageError(
             f"orders={run.out}: This directory has no results. Run `{CURVES.job}` there first."
@@ -219,30 +203,29 @@ def _read_run_variants(run: RunDir, data: Shards, plugins: Sequence[str]) -> lis
 
 
 def _find_matching_orders(
-    run: RunDir, variants: Sequence[RunVariant], wanted: OrderSettings, method_name: str
+    run: RunDir, variants: Sequence[RunVariant], wanted: ResultDescription
 ) -> list[StoredOrder]:
     """Return the stored orders, of any model and under any name, that match a wanted method.
 
     The result is never empty: `UsageError` is raised if no usable order matches.
     """
+    method_name = wanted.method.name
     variants_by_fingerprint: dict[str, list[RunVariant]] = {}
-    same_name_mismatches: list[list[str]] = []
-    stored_names: set[str] = set()
+    same_name_mismatches: list[list[Difference]] = []
+    other_answers: dict[str, list[Difference]] = {}
     for variant in variants:
-        stored = variant.order_settings
-        shared_differences = list(_iter_differences("", stored.shared, wanted.shared))
-        for stored_name, fingerprint in variant.fingerprints.items():
-            stored_names.add(stored_name)
-            method_differences = _iter_differences(
-                f"methods.{method_name}",
-                stored.methods.get(stored_name),
-                wanted.methods[method_name],
-            )
-            differences = [*shared_differences, *method_differences]
-            if not differences:
-                variants_by_fingerprint.setdefault(fingerprint, []).append(variant)
-            elif stored_name == method_name:
+        for result in variant.results:
+            if not (differences := find_differences(result, wanted, (*FREE_FIELDS, ANSWER_FIELD))):
+                variants_by_fingerprint.setdefault(result.fingerprint, []).append(variant)
+                other_answers[result.fingerprint] = find_differences(result, wanted, FREE_FIELDS)
+            elif result.method.name == method_name:
                 same_name_mismatches.append(differences)
+    if other_answers and all(other_answers.values()):
+        logger.warning(
+            "orders=%s: The stored orders of %s explain something else: %s.",
+            *(run.out, method_name),
+            format_differences(next(iter(other_answers.values())), "there", "here"),
+        )
 
     orders = {
         _read_stored_order(run, matching_variants, fingerprint)
@@ -257,11 +240,12 @@ def _find_matching_orders(
             "fingerprints. Compute them again in a new run directory."
         )
     if same_name_mismatches:
-        fewest_differences = "; ".join(min(same_name_mismatches, key=len))
+        fewest_differences = format_differences(min(same_name_mismatches, key=len), "there", "here")
         raise UsageError(
             f"orders={run.out}: The stored orders of {method_name} do not fit these settings: "
             f"{fewest_differences}. Use the settings of that run."
         )
+    stored_names = {name for variant in variants for name in variant.stored.fingerprints}
     raise UsageError(
         f"orders={run.out}: This run has no orders of {method_name}. Choose among its methods: "
         f"{_format_sorted(stored_names)}."
@@ -353,24 +337,6 @@ def _get_source_model(row: Row, preprocessing: Settings) -> SourceModel:
         weights=str(row["order_weights"] or row["weights"]),
         geometry=json.dumps({key: preprocessing.get(key) for key in GEOMETRY_KEYS}, sort_keys=True),
     )
-
-
-def _iter_differences(name: str, stored: object, wanted: object) -> Iterator[str]:
-    """Yield a phrase for each difference between two nested descriptions, with its dotted name.
-
-    If two components have different classes, only that is reported, and not their settings.
-    """
-    if not (isinstance(stored, Mapping) and isinstance(wanted, Mapping)):
-        if stored != wanted:
-            yield f"{name} is {stored} there, {wanted} here"
-    elif stored.get("class") != wanted.get("class"):
-        stored_class = str(stored.get("class")).rpartition(".")[2]
-        wanted_class = str(wanted.get("class")).rpartition(".")[2]
-        yield f"{name} is {stored_class} there, {wanted_class} here"
-    else:
-        for key in dict.fromkeys((*wanted, *stored)):
-            child_name = f"{name}.{key}" if name else key
-            yield from _iter_differences(child_name, stored.get(key), wanted.get(key))
 
 
 def _format_sorted(values: Iterable[object]) -> str:

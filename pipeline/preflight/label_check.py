@@ -268,11 +268,11 @@ def has_stored_rows(out: str, model: Model, data: Shards, needs_consent: bool = 
     """
     preprocessing = json.loads(json.dumps(model.preprocessing))
     return any(
-        stored.get("weights_hash") == model.weights_hash
-        and stored.get("preprocessing") == preprocessing
-        and stored["config"]["dataset"]["name"] == data.name
-        and stored["config"]["dataset"].get("class_outputs") == data.class_outputs
-        and not (needs_consent and stored["config"].get("label_check", "stop") == "stop")
+        stored.weights_hash == model.weights_hash
+        and stored.preprocessing == preprocessing
+        and stored.dataset.get("name") == data.name
+        and stored.dataset.get("class_outputs") == data.class_outputs
+        and not (needs_consent and stored.label_check == "stop")
         for kind in load_row_kinds()
-        for stored in RunDir(out, kind).read_all_metadata()
+        for stored in RunDir(out, kind).read_stored_settings()
     )

@@ -1,6 +1,7 @@
 """Reconstruct how a baseline was evaluated, from the metadata of its result files."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
+from itertools import pairwise
 from typing import Any
 
 from ..core.components import check_targets
@@ -8,11 +9,17 @@ from ..core.components.metric_settings import replace_metrics
 from ..core.storage import RunDir
 from ..core.storage.provenance import StoredSettings
 from ..errors import UsageError
+from ..studies.base.description import ResultDescription, describe_results
+from ..studies.base.differences import find_differences, format_differences
 from ..studies.base.work import SCHEMA_VERSION
 from .baselines import Baseline
 
-SHARED_SETTINGS = ("players", "masking", "curve_masking", "target", "orders")
-"""The settings that all methods of a baseline must share, besides the model and the dataset."""
+FREE_FIELDS = (
+    *("images", "model", "input", "quantity.output", "quantity.answer"),  # The night warns of them.
+    *("method.name", "method.component", "metric.component"),
+    *("metric.curve_points", "metric.heatmap_rules"),
+)
+"""The fields in which the results of a baseline may differ, although one night computes them."""
 
 
 def list_baseline_evaluations(
@@ -21,65 +28,62 @@ def list_baseline_evaluations(
     """Return the settings of evaluations that together compute the baseline's rows in `run`.
 
     Metrics share an evaluation if they have the same methods, `curve_points` and `released_maps`.
-    The files must have the current schema version, agree in `SHARED_SETTINGS`, and name only
+    The files must have the current schema version, differ only in `FREE_FIELDS`, and name only
     allowed classes.
     """
-    stored = run.select_provenance(set(baseline.fingerprints.values()))
-    provenances = [provenance for provenance in stored if provenance.get("config")]
-    _check_reproducible(baseline, provenances)
-    sources = {
-        fingerprint: (provenance["config"], name)
-        for provenance in provenances
-        for name, fingerprint in provenance["fingerprints"].items()
-    }
-    player_maps = {
-        fingerprint: settings.get_player_map(fingerprint)
-        for settings in map(StoredSettings.parse, provenances)
-        for fingerprint in settings.fingerprints.values()
-    }
-    latest: dict[str, Any] = {**provenances[-1]["config"], "plugins": list(plugins)}
+    fingerprints = set(baseline.fingerprints.values())
+    stored_settings = [x for x in run.read_stored_settings(fingerprints) if x.command_settings]
+    descriptions = describe_results(stored_settings, plugins)
+    _check_reproducible(baseline, stored_settings)
+    _check_alike(baseline, [x for name, x in descriptions.items() if name in fingerprints])
+    latest: dict[str, Any] = {**stored_settings[-1].command_settings, "plugins": list(plugins)}
     # The latest command may have had no metric that reads the boxes.
-    for dataset in (provenance["config"].get("dataset", {}) for provenance in provenances[::-1]):
+    for dataset in (stored.dataset for stored in reversed(stored_settings)):
         if dataset.get("boxes") and not latest["dataset"].get("boxes"):
             boxes = {name: value for name, value in dataset.items() if name.startswith("box")}
             latest["dataset"] = latest["dataset"] | boxes
 
     groups: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {}
-    for metric, fingerprints in baseline.group_by_metric().items():
-        own = {method: sources[fingerprint] for method, fingerprint in fingerprints.items()}
-        methods = {method: config["methods"][name] for method, (config, name) in own.items()}
-        config, _ = next(iter(own.values()))
-        changes = {"methods": methods, "curve_points": config.get("curve_points")}
+    for metric, by_method in baseline.group_by_metric().items():
+        own = {method: descriptions[fingerprint] for method, fingerprint in by_method.items()}
+        methods = {method: result.method.component.settings for method, result in own.items()}
+        measurement = next(iter(own.values())).metric
+        changes = {"methods": methods, "curve_points": measurement.curve_points}
         changes["released_maps"] = [
-            method for method, value in fingerprints.items() if player_maps[value] == "released"
+            method
+            for method, x in own.items()
+            if x.stored.get_player_map(x.fingerprint) == "released"
         ]
         _, metrics = groups.setdefault(repr(changes), (latest | changes, {}))
-        metrics[metric] = config.get("judge")
+        metrics[metric] = measurement.component.settings or None
     evaluations = [replace_metrics(settings, metrics) for settings, metrics in groups.values()]
     for settings in evaluations:
         check_targets(settings, plugins)
     return evaluations
 
 
-def _check_reproducible(baseline: Baseline, provenances: Sequence[Mapping[str, Any]]) -> None:
+def _check_reproducible(baseline: Baseline, stored_settings: Sequence[StoredSettings]) -> None:
     """Raise `UsageError` unless today's evaluations can reproduce all rows of the baseline."""
-    if not provenances:
+    if not stored_settings:
         raise UsageError(
             f"The result files of {baseline.run} do not store their settings. Evaluate the "
             "baseline again in a new directory."
         )
-    if any(provenance["schema_version"] != SCHEMA_VERSION for provenance in provenances):
+    if any(stored.schema_version != SCHEMA_VERSION for stored in stored_settings):
         raise UsageError(
             f"The run {baseline.run} was written by a release with incompatible rows (schema "
-            f"version {provenances[0]['schema_version']}, now {SCHEMA_VERSION}). Evaluate the "
+            f"version {stored_settings[0].schema_version}, now {SCHEMA_VERSION}). Evaluate the "
             "baseline again in a new directory, and promote the new run."
         )
-    latest_config = provenances[-1]["config"]
-    for provenance in provenances:
-        for name in SHARED_SETTINGS:
-            if provenance["config"].get(name) != latest_config.get(name):
-                raise UsageError(
-                    f"The setting {name} differs between the methods of the baseline "
-                    f"{baseline.name} in {baseline.run}. Choose methods that share it with "
-                    "+where.method=[...]."
-                )
+
+
+def _check_alike(baseline: Baseline, results: Sequence[ResultDescription]) -> None:
+    """Raise `UsageError` if one evaluation cannot compute all results of the baseline."""
+    for first, second in pairwise(results):
+        if differences := find_differences(first, second, FREE_FIELDS):
+            sides = (f"for {result.method.name}" for result in (first, second))
+            raise UsageError(
+                f"The methods of the baseline {baseline.name} in {baseline.run} were not run "
+                f"alike: {format_differences(differences, *sides)}. Choose methods that share "
+                "these settings with +where.method=[...]."
+            )

@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from typing import Any, cast
+from typing import Any
 
 import pyarrow as pa
 
@@ -23,7 +23,6 @@ from ..core.components.metric_settings import UNNAMED, join_row_name, split_row_
 from ..core.components.user_code.functions import copy_functions
 from ..core.storage import RowKind, RunDir, Storage
 from ..core.storage.extracts import copy_rows
-from ..core.storage.provenance import Provenance
 from ..core.storage.trials import copy_trials
 from ..core.storage.versions import VersionRecord
 from ..curves.analysis.row_settings import read_row_settings
@@ -45,14 +44,9 @@ class _BaselineRows(RunDir):
 
     moved: MovedFiles
 
-    def read_all_metadata(self) -> list[Provenance]:
-        """Return the provenance of every part. Equal ones remain one dictionary."""
-        stored = super().read_all_metadata()
-        updated = {
-            key: cast(Provenance, x | {"config": self.moved.update_settings(x.get("config", {}))})
-            for key, x in {id(provenance): provenance for provenance in stored}.items()
-        }
-        return [updated[id(provenance)] for provenance in stored]
+    def update_command_settings(self, settings: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Replace the paths of the files that have moved."""
+        return self.moved.update_settings(settings)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -254,7 +248,7 @@ def _name_rows(rows: pa.Table, run: RunDir) -> tuple[tuple[str, ...], dict[str, 
     """Return the `metrics` and `fingerprints` of a baseline, in which no name may occur twice."""
     keys = _list_distinct(rows, ["judge", "method", "fingerprint", "curve_masking"])
     labels = {key["fingerprint"]: key["judge"] for key in keys}
-    settings = read_row_settings(run.read_all_metadata(), labels)
+    settings = read_row_settings(run.read_stored_settings(), labels)
     keys = [key | {"judge": str(settings[key["fingerprint"]].metric.label)} for key in keys]
     names = {
         str(x.metric.label): next(iter(x.metric.names), str(x.metric.label))

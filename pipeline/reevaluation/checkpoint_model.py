@@ -67,10 +67,10 @@ def match_baseline(
     model_settings = dict(settings["model"])
     local_settings = localise_model_files(model_settings)
     given = model_settings.get("preprocessing", {})
-    expected = baseline.provenance["preprocessing"]
+    expected = baseline.stored.preprocessing
     if overrides.get("weights") and _lacks_image_processor(local_settings):
         model_settings["preprocessing"] = {**expected, **given}
-    inherited = baseline.provenance.get("recorded_kwargs") if not overrides.get("name") else None
+    inherited = dict(baseline.stored.recorded_kwargs) if not overrides.get("name") else None
     if inherited and _is_bare_checkpoint(local_settings.get("weights"), inherited):
         model_settings["kwargs"] = inherited | model_settings.get("kwargs", {})
         print(f"The checkpoint is built like the baseline: {format_options(inherited)}.")
@@ -78,8 +78,8 @@ def match_baseline(
     matched: dict[str, Any] = {"model": model_settings}
     if baseline.are_classes:
         _check_class_count(model, baseline)
-        if "class_names" in baseline.provenance:  # The first releases did not store them.
-            names = baseline.provenance["class_names"]
+        if baseline.stored.knows_class_names:
+            names = baseline.stored.class_names
             named = inherit_class_names(model, names)
             _check_class_names(named if may_map_labels else model, names, build_dataset(settings))
             if named is not model:
@@ -169,8 +169,8 @@ def _lacks_image_processor(model: Mapping[str, Any]) -> bool:
 
 def _check_class_count(model: Model, baseline: Predictions) -> None:
     """Raise UsageError unless the model has as many outputs as the baseline."""
-    names = _expand_names(baseline.provenance.get("class_names"))
-    expected = baseline.provenance.get("n_classes") or len(names)
+    names = _expand_names(baseline.stored.class_names)
+    expected = baseline.stored.n_classes or len(names)
     # Earlier releases did not store the count, but their predictions give a lower bound.
     minimum = 1 + (pc.max(baseline.rows["prediction"]).as_py() or 0)
     if model.n_classes < minimum or expected not in (0, model.n_classes):
@@ -180,7 +180,9 @@ def _check_class_count(model: Model, baseline: Predictions) -> None:
         )
 
 
-def _check_class_names(model: Model, stored_names: list[str] | str | None, data: Shards) -> None:
+def _check_class_names(
+    model: Model, stored_names: Sequence[str] | str | None, data: Shards
+) -> None:
     """Raise UsageError if an output of the model stands for another class than in the baseline."""
     if data.class_outputs is not None:  # This setting overrules the names of both checkpoints.
         return
@@ -204,7 +206,7 @@ def _check_class_names(model: Model, stored_names: list[str] | str | None, data:
             )
 
 
-def _expand_names(stored_names: list[str] | str | None) -> Sequence[str]:
+def _expand_names(stored_names: Sequence[str] | str | None) -> Sequence[str]:
     """Return the class names that a provenance stores, as a list."""
     if isinstance(stored_names, str):
         return [spellings[0] for spellings in load_imagenet_spellings()]

@@ -16,7 +16,7 @@ from typing import Any
 
 from ..audits.repair.retests import Reference
 from ..core.storage import Storage
-from ..core.storage.provenance import Provenance
+from ..core.storage.provenance import StoredSettings
 from ..curves.rows import CURVES
 from ..errors import UsageError
 from ..models.saved_program import PROGRAM_PLUGIN
@@ -69,15 +69,17 @@ def _find_directory(settings: Mapping[str, Any], baseline: Baseline) -> Path | N
 
     Earlier releases did not record their directory, so those above the run are tried too.
     """
-    provenances = _read_provenances(baseline, settings["plugins"])
-    patterns = {path for x in provenances for path in _iter_inputs(x.get("config", {}), settings)}
+    stored_settings = _read_stored_settings(baseline, settings["plugins"])
+    patterns = {
+        path for x in stored_settings for path in _iter_inputs(x.command_settings, settings)
+    }
     patterns |= {f"{name}{suffix}" for name in settings["plugins"] for suffix in ("", ".py")}
-    recorded = (provenance.get("working_directory") for provenance in reversed(provenances))
+    recorded = (stored.working_directory for stored in reversed(stored_settings))
     run = Storage(baseline.run)
     above_run = Path(run.location()).parents if run.is_local else ()
     chosen, most = None, _select_existing(patterns, Path.cwd())
     if not most:  # Nothing ties the night to this directory, and the trials need the old weights.
-        weights = [x.get("config", {}).get("model", {}).get("weights") for x in provenances]
+        weights = [stored.model.get("weights") for stored in stored_settings]
         patterns |= set(_iter_texts(weights))
         most = _select_existing(patterns, Path.cwd())
     for directory in dict.fromkeys([*map(Path, filter(None, recorded)), *above_run]):
@@ -87,12 +89,12 @@ def _find_directory(settings: Mapping[str, Any], baseline: Baseline) -> Path | N
     return chosen
 
 
-def _read_provenances(baseline: Baseline, plugins: Sequence[str]) -> list[Provenance]:
+def _read_stored_settings(baseline: Baseline, plugins: Sequence[str]) -> list[StoredSettings]:
     if baseline.fingerprints:
-        stored = baseline.open_rows(CURVES).index_provenance()
+        stored = baseline.open_rows(CURVES).index_stored_settings()
         return [stored[value] for value in baseline.fingerprints.values() if value in stored]
     reference = Reference.load(baseline.run, baseline.weights, plugins)
-    return [Predictions.from_reference(reference).provenance] if reference else []
+    return [Predictions.from_reference(reference).stored] if reference else []
 
 
 def _iter_inputs(config: Mapping[str, Any], night: Mapping[str, Any]) -> Iterator[str]:

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -134,7 +134,10 @@ def compare_with_baseline(
     checkpoint_filter = {"fingerprint": list(fingerprints.values())}
     baseline_filter = {"fingerprint": list(baseline.fingerprints.values())}
     pairs = match_rows(
-        *runs, across=["model", "order_model"], where=(checkpoint_filter, baseline_filter)
+        *runs,
+        across=["model", "order_model"],
+        where=(checkpoint_filter, baseline_filter),
+        plugins=options.plugins,
     )
     if methods := pairs.list_block_methods():
         raise UsageError(
@@ -166,7 +169,7 @@ def compare_with_baseline(
             lambda earlier: RunDir(options.out, kind).read(COLUMNS, weights=earlier.weights),
         )
         # The baselines of the first releases have not stored this number.
-        n_classes = night.before.provenance.get("n_classes") or now.provenance.get("n_classes")
+        n_classes = night.before.stored.n_classes or now.stored.n_classes
         if "auc" in options.defaults and n_classes:
             check.quantities.extend(check_confidence(drift, runs, n_classes, units))
     rules = _build_metric_rules(options, baseline, pairs.sides[1])
@@ -214,7 +217,7 @@ def _build_metric_rules(options: NightlyOptions, baseline: Baseline, side: RunRo
     return MetricRules(
         names=names,
         settings=read_row_settings(
-            side.run.read_all_metadata(), dict.fromkeys(names), options.plugins
+            side.run.read_stored_settings(), dict.fromkeys(names), options.plugins
         ),
         top1_areas=average_top1_areas(side.rows),
         tolerances=options.metric_tolerances,
@@ -350,12 +353,11 @@ def _build_prediction_tests(
     options: NightlyOptions, baseline: Baseline, night: NightInputs
 ) -> PredictionTests:
     """Collect the baseline's groups and class names. The units are sought if necessary."""
-    config = night.before.provenance["config"]
-    provenance = {**night.before.provenance, "config": {**config, "dataset": night.dataset}}
-    reader = RunImageReader("baseline", {"baseline": provenance}, options.plugins)
+    stored = replace(night.before.stored, dataset=night.dataset)
+    reader = RunImageReader("baseline", {"baseline": stored}, options.plugins)
     groups = load_image_groups(baseline, night.reference.sources if night.reference else ())
     if groups.duplicates is None:
-        is_wanted = config.get("findings", {}).get("duplicates", True)
+        is_wanted = stored.command_settings.get("findings", {}).get("duplicates", True)
         out = Storage(options.out)
         groups.duplicates = find_duplicates(out, night.before, reader) if is_wanted else []
     if groups.subjects is None and not reader.open_error:

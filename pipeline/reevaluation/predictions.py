@@ -1,9 +1,7 @@
 """Pair the predictions of a checkpoint with those of its baseline, image by image."""
 
-import operator
 from collections.abc import Collection
 from dataclasses import dataclass
-from functools import reduce
 from typing import NamedTuple, Self
 
 import numpy as np
@@ -16,7 +14,7 @@ from ..audits.findings.image_rows import format_image_ids
 from ..audits.findings.rows import SCORE_COLUMNS
 from ..audits.repair.retests import Checkpoint, Reference, open_retests
 from ..core.storage import RunDir
-from ..core.storage.provenance import Provenance
+from ..core.storage.provenance import StoredSettings, choose_most_complete
 from ..data.content import IMAGE_INPUT, have_different_inputs
 
 COLUMNS = ["shard", "key", "content", "label", "prediction"]
@@ -31,19 +29,18 @@ class Predictions(NamedTuple):
 
     Attributes:
         rows: At least the `COLUMNS`. An image can have several rows, which agree in these columns.
-        provenance: The metadata of the rows, with the preprocessing and the classes.
+        stored: The metadata of the rows, with the preprocessing and the classes.
     """
 
     rows: pa.Table
-    provenance: Provenance
+    stored: StoredSettings
 
     @classmethod
     def read(cls, run: RunDir, fingerprints: Collection[str]) -> Self:
         """Read the label and the prediction of each image from the rows with these fingerprints."""
         rows = run.read(COLUMNS, fingerprint=list(fingerprints))
         rows = rows.group_by(COLUMNS, use_threads=False).aggregate([])
-        # The parts have no meaningful order, and those of earlier releases lack some entries.
-        return cls(rows, reduce(operator.or_, run.select_provenance(fingerprints)))
+        return cls(rows, choose_most_complete(run.read_stored_settings(fingerprints)))
 
     @classmethod
     def from_retest(cls, out: str, checkpoint: Checkpoint) -> Self:
@@ -57,7 +54,7 @@ class Predictions(NamedTuple):
             return cls.from_retest(reference.run, reference.checkpoint)
         rows = reference.read_predictions()
         fingerprint = rows["fingerprint"][0].as_py()
-        return cls(rows, reference.sources[-1].run.read_provenance(fingerprint))
+        return cls(rows, reference.sources[-1].run.index_stored_settings()[fingerprint])
 
     def measure_balanced_accuracy(self) -> float:
         """Return the mean of the accuracies of the classes, or 0 without labels."""
@@ -69,8 +66,7 @@ class Predictions(NamedTuple):
     @property
     def are_classes(self) -> bool:
         """Whether the predictions are classes of whole images, as opposed to boxes or numbers."""
-        config = self.provenance["config"]
-        return not config.get("answer") and config["model"].get("output") != "scalar"
+        return not self.stored.answer and self.stored.model.get("output") != "scalar"
 
 
 @dataclass(frozen=True, kw_only=True)

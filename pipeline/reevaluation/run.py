@@ -11,6 +11,7 @@ from ..audits.verdict.prediction_import import import_predictions
 from ..core.components import limits
 from ..core.components.metric_settings import UNNAMED, join_row_name
 from ..core.components.options import read_options
+from ..core.components.run_settings import EXECUTION_SETTINGS
 from ..core.components.user_code.functions import admit_stored_functions, iter_function_settings
 from ..core.storage import RowScope, Storage
 from ..curves.rows import CURVES
@@ -49,8 +50,6 @@ from .result import NightlyResult
 from .tolerances import AUTO_TOLERANCES, check_metric_tolerances
 from .verdicts import DecisionRule
 
-EXECUTION_SETTINGS = ("out", "cluster", "lock", "tracking", "retry", "max_failed")
-"""The settings of the evaluation that come from this command instead of from the baseline."""
 IMAGE_LIST_FILE = "pinned.txt"
 
 
@@ -123,9 +122,9 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
 def _collect_fingerprints(scope: RowScope) -> dict[str, str]:
     """Map `<metric>/<method>`, or only the method with `judge=`, to the fingerprint of its rows."""
     return {
-        join_row_name((entry.provenance["metric_list"] or {}).get("name", UNNAMED), method): value
+        join_row_name((entry.settings.metric_list or {}).get("name", UNNAMED), method): value
         for entry in scope.entries
-        for method, value in entry.provenance["fingerprints"].items()
+        for method, value in entry.settings.fingerprints.items()
     }
 
 

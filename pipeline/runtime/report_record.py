@@ -55,7 +55,7 @@ class ReportRecord:
         self._is_reusable = scope is not None and not settings.get("plugins")
         rows = [
             (
-                [entry.provenance[name] for name in ("fingerprints", "class_names")],
+                [entry.settings.fingerprints, entry.settings.class_names],
                 entry.model,
                 {shard: keys.to_pylist() for shard, keys in entry.keys_by_shard.items()},
             )

@@ -12,6 +12,7 @@ from pipeline.analysis.report import GroupName, Section, figures, page
 from pipeline.analysis.statistics import count_images, group_rows
 from pipeline.core.components.options import read_options
 from pipeline.core.storage import RunDir
+from pipeline.core.storage.provenance import StoredSettings
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
 from pipeline.studies.base import registry
@@ -34,7 +35,7 @@ def summarize(run: RunDir) -> registry.StudySummary:
 
 def build_titles(*groups: tuple[dict, dict]) -> list[str]:
     keys = [row for row, _ in groups]
-    names = build_group_names(keys, [metadata for _, metadata in groups])
+    names = build_group_names(keys, [StoredSettings.parse(metadata) for _, metadata in groups])
     return [names[key["fingerprint"]].title for key in keys]
 
 
@@ -119,7 +120,7 @@ def test_models_with_the_same_name_are_distinguished():
         make_provenance("g", model=vgg),
         make_provenance("h", target="label"),
     ]
-    names = build_group_names(keys, provenance)
+    names = build_group_names(keys, list(map(StoredSettings.parse, provenance)))
     assert [names[f].model for f in "fgh"] == [
         "timm (model.name=resnet18)",
         "timm (model.name=vgg19)",

@@ -241,16 +241,19 @@ def test_source_run_rewritten_during_the_transfer_fails_rows(
     [
         (
             ("players.grid=4",),
-            r"orders of moxi_insertion do not fit these settings: players.grid is 2 there, 4",
+            r"orders of moxi_insertion do not fit these settings: players.grid is 2 there, but 4",
         ),
-        (("players=slico",), "players is PatchGrid there, Slico here"),
-        (("masking=blur",), "masking is Zero there, Blur here"),
+        (("players=slico",), "players is PatchGrid there, but Slico here"),
+        (("masking=blur",), "masking is Zero there, but Blur here"),
         (
             ("target=label", "players.grid=4"),
-            "target is prediction there, label here; players.grid",
+            "target is prediction there, but label here; players.grid",
         ),
-        (("dataset.name=other",), "dataset.name is toy there, other here"),
-        (("methods.moxi_insertion.stop=flip",), "methods.moxi_insertion.stop is full there, flip"),
+        (("dataset.name=other",), "dataset.name is toy there, but other here"),
+        (
+            ("methods.moxi_insertion.stop=flip",),
+            "methods.moxi_insertion.stop is full there, but flip",
+        ),
         (
             ("methods=[gradcam]",),
             "no orders of gradcam. Choose among its methods: moxi_insertion, ra",

@@ -22,6 +22,7 @@ from pipeline.analysis.report.image_reader import RunImageReader
 from pipeline.api import explain
 from pipeline.attribution.methods.gradcam import GradCam
 from pipeline.core.components import compute_fingerprint
+from pipeline.core.storage.provenance import StoredSettings
 from pipeline.errors import UsageError
 from pipeline.inference.answers.similarity import Similarity
 from pipeline.inference.masking.token_drop import TokenDrop
@@ -266,10 +267,8 @@ def test_reports_use_zero_shot_class_names(demo_shards):
         (model, "Great Dane (1)"),
         (model | {"classes": "gone.txt"}, "class 1"),
     ):
-        metadata = {
-            "x": {"preprocessing": preprocessing, "config": {"dataset": dataset, "model": options}}
-        }
-        reader = RunImageReader("x", metadata, ())
+        stored = StoredSettings(preprocessing=preprocessing, dataset=dataset, model=options)
+        reader = RunImageReader("x", {"x": stored}, ())
         assert reader.format_class(1) == expected and reader.open_error is None
 
 

@@ -221,4 +221,4 @@ def test_a_part_of_the_first_releases_hides_nothing_that_another_part_has_stored
     paper.run("methods=[random_0]", job="evaluate")
     forget_number_of_classes(sorted(Path("run/results").glob("*.parquet"))[older])
     run = RunDir("run", CURVES)
-    assert Predictions.read(run, run.index_provenance()).provenance["n_classes"] == 2
+    assert Predictions.read(run, run.index_stored_settings()).stored.n_classes == 2

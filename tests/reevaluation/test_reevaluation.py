@@ -105,7 +105,7 @@ def test_baseline_settings_merge_methods_and_reject_conflicts(tmp_path):
     conflicting_run = write_parts(
         tmp_path / "other", parts[0], ([make_curve_row("a", "r", "rise")], other)
     )
-    with pytest.raises(UsageError, match="target differs between the methods of the baseline main"):
+    with pytest.raises(UsageError, match=r"not run alike: target is (label|prediction) for "):
         load_settings(baselines.build_baseline(conflicting_run, {}, "main"))
     old = write_parts(
         tmp_path / "old", ([make_curve_row("a", "f")], make_provenance("f") | {"schema_version": 1})

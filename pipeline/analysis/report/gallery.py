@@ -29,7 +29,7 @@ class Gallery:
     def __init__(self, run: RunDir, names: Mapping[str, GroupName], plugins: Sequence[str]):
         self._names = names
         self._plugins = plugins
-        self._provenance = run.index_provenance()
+        self._stored_settings = run.index_stored_settings()
         self._readers: dict[str, RunImageReader] = {}
 
     def iter_entries(self, rows: pa.Table, draw: DrawItems, limit: int) -> Iterator[GalleryEntry]:
@@ -84,13 +84,12 @@ class Gallery:
             any caller's `read` replaces its current image. If the dataset cannot be opened, the
             reader's `open_error` holds the reason.
         """
-        provenance = self._provenance[row["fingerprint"]]
-        config = provenance["config"]
+        stored = self._stored_settings[row["fingerprint"]]
         # The model is part of the key because it may provide the class names.
-        reader_settings = [config["dataset"], provenance["preprocessing"], config.get("model")]
+        reader_settings = [stored.dataset, stored.preprocessing, stored.model]
         cache_key = json.dumps(reader_settings, sort_keys=True)
         if cache_key not in self._readers:
-            reader = RunImageReader(row["fingerprint"], self._provenance, self._plugins)
+            reader = RunImageReader(row["fingerprint"], self._stored_settings, self._plugins)
             self._readers[cache_key] = reader
         return self._readers[cache_key]
 

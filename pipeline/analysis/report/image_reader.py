@@ -38,8 +38,8 @@ class RunImageReader:
 
     Args:
         fingerprint: The fingerprint of a row whose dataset and preprocessing are used.
-        provenance: The metadata of the run's result files by fingerprint.
-        plugins: Other packages whose classes the provenance may name.
+        stored_settings: The metadata of the run's result files by fingerprint.
+        plugins: Other packages whose classes the metadata may name.
 
     Attributes:
         data: The dataset.
@@ -51,9 +51,12 @@ class RunImageReader:
     """
 
     def __init__(
-        self, fingerprint: str, provenance: Mapping[str, Mapping[str, Any]], plugins: Sequence[str]
+        self,
+        fingerprint: str,
+        stored_settings: Mapping[str, StoredSettings],
+        plugins: Sequence[str],
     ):
-        self._provenance = provenance
+        self._stored_settings = stored_settings
         self._plugins = plugins
         self._components: dict[str, Any] = {}
         self._shards: dict[str, ShardIndex] = {}
@@ -63,12 +66,13 @@ class RunImageReader:
         self._regions: dict[Any, np.ndarray] = {}
         self._region_names: dict[int, tuple[np.ndarray, str]] = {}
         self.open_error: str | None = None
-        self.preprocessing = provenance[fingerprint]["preprocessing"]
+        stored = stored_settings[fingerprint]
+        self.preprocessing = dict(stored.preprocessing)
         self.transform = ImagePreprocessor(self.preprocessing)
-        self.data = self._build_component(provenance[fingerprint]["config"]["dataset"])
+        self.data = self._build_component(stored.dataset)
         try:
             self._shards = {index.shard: index for index, _ in self.data.select_samples()}
-            self._class_names = self._load_class_names(provenance[fingerprint])
+            self._class_names = self._load_class_names(stored)
         except (UsageError, OSError) as error:
             self.open_error = str(error)
 
@@ -128,10 +132,10 @@ class RunImageReader:
         Raises:
             ValueError: If the players depend on a heatmap and the row does not store its regions.
         """
-        stored, settings = row.get("regions"), self._provenance[row["fingerprint"]]["config"]
-        if (key := stored or repr(settings["players"])) not in self._regions:
+        stored, players = row.get("regions"), self._stored_settings[row["fingerprint"]].players
+        if (key := stored or repr(players)) not in self._regions:
             self._regions[key] = (
-                decode_regions(stored).numpy() if stored else self._segment(settings["players"])
+                decode_regions(stored).numpy() if stored else self._segment(players)
             )
         return self._regions[key]
 
@@ -162,7 +166,7 @@ class RunImageReader:
 
     def build_method(self, row: GalleryRow) -> Any:
         """Build the explanation method that produced a row."""
-        stored = StoredSettings.parse(self._provenance[row["fingerprint"]])
+        stored = self._stored_settings[row["fingerprint"]]
         return self._build_component(stored.get_method(row["fingerprint"]))
 
     @property
@@ -190,21 +194,20 @@ class RunImageReader:
             if row[column] is not None
         }
 
-    def _load_class_names(self, provenance: Mapping[str, Any]) -> list[str] | None:
+    def _load_class_names(self, stored: StoredSettings) -> list[str] | None:
         """Return the stored class names, else those of the dataset or the model, else None.
 
         If the run explains boxes or regions (the setting `answer`), the model's names come before
         the dataset's.
         """
-        stored_names = provenance.get("class_names")
+        stored_names = stored.class_names
         if stored_names == "imagenet":
             return [spellings[0] for spellings in load_imagenet_spellings()]
         if stored_names:
-            return stored_names
-        config = provenance["config"]
-        if config.get("answer"):  # Boxes and regions have the model's classes, not the dataset's.
-            return self._load_model_class_names(config["model"]) or self.data.names()
-        return self.data.names() or self._load_model_class_names(config["model"])
+            return list(stored_names)
+        if stored.answer:  # Boxes and regions have the model's classes, not the dataset's.
+            return self._load_model_class_names(stored.model) or self.data.names()
+        return self.data.names() or self._load_model_class_names(stored.model)
 
     def _load_model_class_names(self, model_settings: Mapping[str, Any]) -> list[str] | None:
         """Return the class names in a model's settings, or None if they are no longer available."""

@@ -2,11 +2,12 @@
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from shlex import quote
 from typing import Any
 
 from ...core.storage import RunDir, RunView, Storage
+from ...core.storage.provenance import StoredSettings, keep_distinct_settings
 
 FILE_TITLES = {
     "dataset.txt": "How the data was read",
@@ -28,11 +29,9 @@ def collect_provenance(directory: Storage, runs: Sequence[RunDir]) -> dict[str, 
         title, text), and the distinct "configurations" of the result files. A configuration has
         "facts" as (name, value) pairs, and its "config" as JSON.
     """
-    distinct_metadata = {
-        json.dumps(metadata, sort_keys=True): metadata
-        for run in runs
-        for metadata in run.read_all_metadata()
-    }
+    stored_settings = keep_distinct_settings(
+        stored for run in runs for stored in run.read_stored_settings()
+    )
     files = [(name, title, _read_text(directory, name)) for name, title in FILE_TITLES.items()]
     aggregate_command = f"pixel-quorum aggregate {quote(f'out={directory.out}')}"
     commands = _read_commands(directory)
@@ -42,7 +41,7 @@ def collect_provenance(directory: Storage, runs: Sequence[RunDir]) -> dict[str, 
     return {
         "commands": [*dict.fromkeys(commands), aggregate_command],
         "files": [(name, title, text) for name, title, text in files if text],
-        "configurations": list(map(_describe_configuration, distinct_metadata.values())),
+        "configurations": list(map(_describe_configuration, stored_settings)),
     }
 
 
@@ -56,22 +55,20 @@ def _read_commands(directory: Storage) -> list[str]:
     return commands
 
 
-def _describe_configuration(metadata: Mapping[str, Any]) -> dict[str, Any]:
+def _describe_configuration(stored: StoredSettings) -> dict[str, Any]:
     """Return the main facts and the complete settings from the metadata of a result file."""
-    config = metadata.get("config", {})
-    versions = metadata.get("versions", {})
-    fingerprints = metadata.get("fingerprints", {})
+    versions, fingerprints = stored.versions, stored.fingerprints
     facts = {
-        "model": (config.get("model") or {}).get("name"),
-        "weights": metadata.get("weights_hash"),
-        "dataset": (config.get("dataset") or {}).get("name"),
-        "schema version": metadata.get("schema_version"),
+        "model": stored.model.get("name"),
+        "weights": stored.weights_hash,
+        "dataset": stored.dataset.get("name"),
+        "schema version": stored.schema_version,
         "versions": ", ".join(f"{package} {version}" for package, version in versions.items()),
         "fingerprints": ", ".join(f"{method} {value}" for method, value in fingerprints.items()),
     }
     return {
         "facts": [(name, str(value)) for name, value in facts.items() if value],
-        "config": json.dumps(config, indent=2),
+        "config": json.dumps(stored.command_settings, indent=2),
     }
 
 

@@ -153,12 +153,11 @@ def _read_json_attribute(
 
 def _list_dataset_settings(run: RunDir, rows: pa.Table) -> list[Any]:
     """Return the distinct dataset settings with which the rows were computed."""
-    metadata_by_fingerprint = run.index_provenance()
+    stored_settings = run.index_stored_settings()
     distinct = {}
     for fingerprint in pc.unique(rows["fingerprint"]).to_pylist():
-        config = metadata_by_fingerprint.get(fingerprint, {}).get("config") or {}
-        if dataset_settings := config.get("dataset"):
-            distinct[json.dumps(dataset_settings, sort_keys=True)] = dataset_settings
+        if (stored := stored_settings.get(fingerprint)) and stored.dataset:
+            distinct[json.dumps(stored.dataset, sort_keys=True)] = stored.dataset
     return list(distinct.values())
 
 

@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 from scipy.special import bdtr
 
 from ...core.storage import RunDir
+from ...core.storage.provenance import StoredSettings
 from ...errors import UsageError
 from .class_order import describe_better_order, is_renumbered
 
@@ -44,26 +45,25 @@ def check_stored_labels(
     if label_check == "skip" or not run.list_parts():
         return
     rows = run.read(["fingerprint", "shard", "key", "label", "prediction"]).drop_null()
-    provenance, judged = run.index_provenance(), set()
+    stored_settings, judged = run.index_stored_settings(), set()
     for fingerprint in fingerprints or rows["fingerprint"].unique().to_pylist():
-        stored = provenance.get(fingerprint, {})
-        config = stored.get("config", {})
-        setup = repr([stored.get("weights_hash"), config.get("dataset")])
-        if setup in judged or config.get("model", {}).get("weights") == "random":
+        stored = stored_settings.get(fingerprint, StoredSettings())
+        setup = repr([stored.weights_hash, stored.dataset])
+        if setup in judged or stored.model.get("weights") == "random":
             continue
         judged.add(setup)
-        if config.get("model", {}).get("output") == "sigmoid" and stored.get("n_classes") != 2:
+        if stored.model.get("output") == "sigmoid" and stored.n_classes != 2:
             logger.warning("%s: %s", setting, MULTI_LABEL_WARNING)
             continue
         images = _list_images(rows.filter(pc.field("fingerprint") == fingerprint))
-        if not (cause := describe_misfit(*images, stored.get("n_classes"))):
+        if not (cause := describe_misfit(*images, stored.n_classes)):
             continue
         message = (
             f"{setting}: The labels in {run.out} do not seem to be the model's outputs. {cause} "
             f"Repeat the run. {MATCHING_ADVICE} `pixel-quorum check` proposes the setting."
         )
         # The user may have overruled the check of the run, or selected the model's mistakes.
-        is_intended = config.get("label_check") == "warn" or config.get("dataset", {}).get("keys")
+        is_intended = stored.label_check == "warn" or stored.dataset.get("keys")
         if label_check == "stop" and not is_intended:
             raise UsageError(f"{message} {OVERRULING_ADVICE}")
         logger.warning("%s", message)

@@ -54,10 +54,10 @@ def aggregate_evidence_rows(run: RunDir, options: AggregationOptions) -> AuditAg
     for key, group in zip(keys, groups, strict=True):
         # Some images may have needed another fill than the configured one.
         key["masking"] = Counter(group["masking"].to_pylist()).most_common(1)[0][0]
-    names = build_group_names(keys, run.read_all_metadata())
+    names = build_group_names(keys, run.read_stored_settings())
     shares = {
-        fingerprint: _read_shares(metadata["config"]["evidence"])
-        for fingerprint, metadata in run.index_provenance().items()
+        fingerprint: _read_shares(stored.command_settings["evidence"])
+        for fingerprint, stored in run.index_stored_settings().items()
     }
     units = Units.load(run)
     summaries = [

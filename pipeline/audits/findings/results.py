@@ -90,7 +90,9 @@ class StoredFindings:
             plugins: Other packages whose classes the stored settings may name.
             reason: The sentence on why there are no findings.
         """
-        reader = RunImageReader(rows["fingerprint"][0].as_py(), run.index_provenance(), plugins)
+        reader = RunImageReader(
+            rows["fingerprint"][0].as_py(), run.index_stored_settings(), plugins
+        )
         return cls(verdict=reason, evidence=rows, image_reader=reader, units=Units.load(run))
 
     def __str__(self) -> str:
@@ -216,7 +218,7 @@ def load_findings(
             verdict=f"The search for shortcuts is unfinished or outdated. Run {EVIDENCE.job} again."
         )
     evidence = read_images(run, manifest) if with_images else EVIDENCE.schema.empty_table()
-    reader = RunImageReader(manifest["evidence"], run.index_provenance(), options.plugins)
+    reader = RunImageReader(manifest["evidence"], run.index_stored_settings(), options.plugins)
     units = Units.load(run)
     if reason := manifest.get("not_searched"):
         return StoredFindings(

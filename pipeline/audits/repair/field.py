@@ -99,8 +99,10 @@ class FieldImages:
         if n_left_out := len(names) - len(rows):
             notes.append(f"{n_left_out} field images have no label or failed, and were left out.")
         notes += _check_class_order(rows, model, label_check)
-        provenance = RunDir(settings["out"], REPAIR).index_provenance()
-        reader = RunImageReader(rows["fingerprint"][0].as_py(), provenance, settings["plugins"])
+        settings_by_fingerprint = RunDir(settings["out"], REPAIR).index_stored_settings()
+        reader = RunImageReader(
+            rows["fingerprint"][0].as_py(), settings_by_fingerprint, settings["plugins"]
+        )
         shards = [FIELD_SHARD_PREFIX + shard for shard in rows["shard"].to_pylist()]
         rows = rows.set_column(rows.column_names.index("shard"), "shard", [shards])
         described = rows.select(["shard", "key", "content", "label"]).to_pylist()

@@ -21,7 +21,7 @@ from . import parts
 from .files import Storage
 from .footers import split_footer
 from .joined import JoinedDatasets
-from .provenance import Provenance
+from .provenance import Provenance, StoredSettings
 from .row_kind import RowKind
 
 logger = logging.getLogger(__name__)
@@ -47,6 +47,9 @@ class RunDir(Storage):
 
     kind: RowKind
     _metadata_by_path: dict[str, bytes] = field(
+        default_factory=dict, init=False, repr=False, compare=False
+    )
+    _settings_by_metadata: dict[bytes, list[StoredSettings]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
 
@@ -141,31 +144,55 @@ class RunDir(Storage):
         if not all(encoded):
             encoded = self.map_part_paths(self._read_encoded_metadata)
         joined = JoinedDatasets.load(self)
-        decoded = {
-            text: list(map(joined.update_provenance, split_footer(json.loads(text))))
-            for text in set(encoded)
-        }
+
+        def update(stored: Mapping[str, Any]) -> Mapping[str, Any]:
+            provenance = joined.update_provenance(stored)
+            if config := provenance.get("config"):
+                return {**provenance, "config": self.update_command_settings(config)}
+            return provenance
+
+        decoded = {text: list(map(update, split_footer(json.loads(text)))) for text in set(encoded)}
         return cast(list[Provenance], [x for text in encoded for x in decoded[text]])
 
-    def index_provenance(self) -> dict[str, Provenance]:
-        """Return, for each fingerprint, the last provenance that lists it."""
+    def update_command_settings(self, settings: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return some stored settings as readers get them. A subclass may correct their paths."""
+        return settings
+
+    def read_stored_settings(
+        self, fingerprints: Collection[str] | None = None
+    ) -> list[StoredSettings]:
+        """Return the typed view of each provenance, or of those that list some fingerprints.
+
+        They have the order of `read_all_metadata`, and equal ones are one object.
+        """
+        provenances = self.read_all_metadata()
+        distinct = {id(provenance): provenance for provenance in provenances}
+        parsed = {key: StoredSettings.parse(provenance) for key, provenance in distinct.items()}
+        return [
+            stored
+            for stored in (parsed[id(provenance)] for provenance in provenances)
+            if fingerprints is None or any(x in fingerprints for x in stored.fingerprints.values())
+        ]
+
+    def index_stored_settings(self) -> dict[str, StoredSettings]:
+        """Return, for each fingerprint, the last metadata that lists it."""
         return {
-            fingerprint: provenance
-            for provenance in self.read_all_metadata()
-            for fingerprint in provenance.get("fingerprints", {}).values()
+            fingerprint: stored
+            for stored in self.read_stored_settings()
+            for fingerprint in stored.fingerprints.values()
         }
 
-    def select_provenance(self, fingerprints: Collection[str]) -> list[Provenance]:
-        """Return every provenance that lists one of the fingerprints."""
-        return [
-            provenance
-            for provenance in self.read_all_metadata()
-            if not set(fingerprints).isdisjoint(provenance.get("fingerprints", {}).values())
-        ]
+    def read_part_settings(self, path: str) -> list[StoredSettings]:
+        """Return the typed view of what one Parquet file stores. Equal files share it."""
+        encoded = self._read_encoded_metadata(path)
+        if encoded not in self._settings_by_metadata:
+            provenances = self.read_part_provenances(path)
+            self._settings_by_metadata[encoded] = list(map(StoredSettings.parse, provenances))
+        return self._settings_by_metadata[encoded]
 
     def read_provenance(self, fingerprint: str) -> Provenance:
         """Return the last provenance that lists a fingerprint."""
-        return self.index_provenance()[fingerprint]
+        return cast(Provenance, self.index_stored_settings()[fingerprint].provenance)
 
     def read_settings(self, fingerprint: str) -> dict[str, Any]:
         """Return the settings of the rows with a fingerprint."""

@@ -16,7 +16,7 @@ from .footers import select_provenances
 
 def copy_rows(source: RunDir, fingerprints: Collection[str], destination: RunDir) -> None:
     """Copy rows as a view shows them. The new parts are sorted as their provenances were."""
-    provenances = source.select_provenance(fingerprints)
+    provenances = [stored.provenance for stored in source.read_stored_settings(fingerprints)]
     latest = {
         fingerprint: (number, method)
         for number, provenance in enumerate(provenances)

@@ -1,9 +1,12 @@
 """The record that is stored with each Parquet file of rows, and says what produced them."""
 
-from collections.abc import Mapping, Sequence
+import json
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, NotRequired, Self, TypedDict
 
+from ..compat.stored_results import upgrade_metadata
 from ..components.options import read_options
 
 ComponentSettings = Mapping[str, Any]
@@ -72,28 +75,75 @@ class Provenance(TypedDict):
 
 @dataclass(frozen=True, kw_only=True)
 class StoredSettings:
-    """A typed view of a `Provenance` and its `config`, with defaults for what old files lack."""
+    """The typed view of a `Provenance`, through which all code outside the storage reads it.
+
+    A field has the name of an entry of the provenance, or of a setting in its `config`.
+
+    Attributes:
+        wanted: None if the file does not say which rows its command has requested.
+        knows_class_names: Whether the file says anything about `class_names`.
+        precision: The setting `engine.precision`.
+        ranking: The setting `engine.ranking`, as the run has resolved it.
+        command_settings: The whole `config`, for code that repeats the command or shows it.
+        provenance: The record itself, for code that writes it again.
+    """
 
     fingerprints: Mapping[str, str] = field(default_factory=dict)
     weights_hash: str = ""
     preprocessing: Mapping[str, Any] = field(default_factory=dict)
+    schema_version: int = 0
     versions: Mapping[str, str] = field(default_factory=dict)
+    working_directory: str | None = None
+    wanted: Sequence[list[Any]] | None = None
+    more_is_better: Mapping[str, bool] | None = None
     class_names: Sequence[str] | str | None = None
-    measures: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    knows_class_names: bool = True
+    n_classes: int | None = None
+    recorded_kwargs: Mapping[str, Any] = field(default_factory=dict)
     metric_traits: Mapping[str, bool] = field(default_factory=dict)
+    measures: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     metric_list: StoredMetricList | None = None
-    player_maps: Mapping[str, str] | None = None
+    player_maps: Mapping[str, str] = field(default_factory=dict)
+    whole_fingerprints: Mapping[str, str] = field(default_factory=dict)
+
     dataset: ComponentSettings = field(default_factory=dict)
+    model: ComponentSettings = field(default_factory=dict)
+    precision: str = "fp32"
+    ranking: str = "fp32"
+    target: str | int = "prediction"
+    answer: ComponentSettings | None = None
     methods: Mapping[str, ComponentSettings] = field(default_factory=dict)
     players: ComponentSettings = field(default_factory=dict)
     masking: ComponentSettings | None = None
-    curve_masking: ComponentSettings | None = None
+    orders: Mapping[str, Any] = field(default_factory=dict)
     judge: ComponentSettings | None = None
+    curve_masking: ComponentSettings | None = None
     curve_points: int | None = None
-    target: str | int = "prediction"
-    answer: ComponentSettings | None = None
+    until: Mapping[str, Any] = field(default_factory=dict)
+    label_check: str = "stop"
     published: Mapping[str, Any] | None = None
     table: Mapping[str, Any] | None = None
+
+    command_settings: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    provenance: Mapping[str, Any] = field(default_factory=dict, repr=False)
+
+    @classmethod
+    def parse(cls, provenance: Mapping[str, Any]) -> Self:
+        """Build the view of one file's metadata, whichever release has written it."""
+        config = _get_mapping(provenance, "config")
+        entries = {**provenance, "fingerprints": _get_mapping(provenance, "fingerprints")}
+        engine = _get_mapping(config, "engine")
+        values = {**config, **upgrade_metadata(entries)}
+        values |= {name: engine.get(name) for name in ("precision", "ranking")}
+        values |= {"command_settings": config, "provenance": provenance}
+        if isinstance(orders := values.get("orders"), str):
+            values["orders"] = {"run": orders}
+        return read_options(cls, {name: x for name, x in values.items() if x is not None})
+
+    @cached_property
+    def key(self) -> str:
+        """A text that is equal exactly for equal metadata."""
+        return json.dumps(self.provenance, sort_keys=True)
 
     def get_player_map(self, fingerprint: str) -> str | None:
         """Say which heatmap rules scored a fingerprint's rows.
@@ -101,20 +151,28 @@ class StoredSettings:
         `released` means the rules of version 0.3, and `revised` means gain maps and pointing at
         a player's middle. None means that both give the same values.
         """
-        if self.player_maps is None:
-            return "released"
-        return self.player_maps.get(self._find_name(fingerprint))
+        return self.player_maps.get(self.find_method_name(fingerprint))
 
     def get_method(self, fingerprint: str) -> ComponentSettings:
         """Return the settings of the method that computed a fingerprint's rows."""
-        return self.methods[self._find_name(fingerprint)]
+        return self.methods[self.find_method_name(fingerprint)]
 
-    def _find_name(self, fingerprint: str) -> str:
+    def find_method_name(self, fingerprint: str) -> str:
         """Return this file's name for a fingerprint, or "". Other files may use another name."""
         return next((name for name, x in self.fingerprints.items() if x == fingerprint), "")
 
-    @classmethod
-    def parse(cls, provenance: Mapping[str, Any]) -> Self:
-        """Build the view of one file's metadata."""
-        values = {**provenance.get("config", {}), **provenance}
-        return read_options(cls, {name: x for name, x in values.items() if x is not None})
+
+def keep_distinct_settings(stored_settings: Iterable[StoredSettings]) -> list[StoredSettings]:
+    """Keep one of all equal metadata, at the place of the first."""
+    return list({stored.key: stored for stored in stored_settings}.values())
+
+
+def choose_most_complete(stored_settings: Sequence[StoredSettings]) -> StoredSettings:
+    """Of the metadata of one model, return the last one that has the most entries."""
+    return max(reversed(stored_settings), key=lambda stored: len(stored.provenance))
+
+
+def _get_mapping(entries: Mapping[str, Any], name: str) -> Mapping[str, Any]:
+    """Return an entry, or an empty mapping if it is missing or damaged."""
+    value = entries.get(name)
+    return value if isinstance(value, Mapping) else {}

@@ -8,7 +8,7 @@ last command is stored in `<out>/scope/last.json`.
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import groupby
 from types import MappingProxyType
@@ -24,7 +24,7 @@ from . import parts
 from .directory import RunDir
 from .files import Storage
 from .outdated import SCOPE_FOLDER, OutdatedRows
-from .provenance import Provenance
+from .provenance import Provenance, StoredSettings
 from .row_kind import RowKind
 
 LAST_SCOPE_FILE = f"{SCOPE_FOLDER}/last.json"
@@ -45,6 +45,29 @@ class ScopeEntry:
     provenance: Mapping[str, Any]
     model: str
     keys_by_shard: Mapping[str, pa.Array] = field(repr=False)
+
+    @classmethod
+    def request_stored(
+        cls,
+        stored: StoredSettings,
+        wanted: Sequence[Sequence[Any]],
+        keys_by_shard: Mapping[str, pa.Array],
+    ) -> "ScopeEntry":
+        """Request some rows under the names with which they were stored."""
+        provenance = {"class_names": None, "metric_list": None, **stored.provenance}
+        return cls(
+            provenance=provenance | {"wanted": wanted}, model="", keys_by_shard=keys_by_shard
+        )
+
+    @cached_property
+    def settings(self) -> StoredSettings:
+        """The typed view of the provenance."""
+        return StoredSettings.parse(self.provenance)
+
+    def replace_settings(self, **changes: object) -> "ScopeEntry":
+        """Return the entry of a command that had other values for some settings."""
+        config = {**self.provenance["config"], **changes}
+        return replace(self, provenance={**self.provenance, "config": config})
 
 
 @dataclass(frozen=True)

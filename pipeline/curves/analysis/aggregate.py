@@ -16,7 +16,6 @@ from ...analysis.report.tables import Table
 from ...analysis.statistics.stored_rows import StoredRows
 from ...attribution.metrics.direction import get_direction_sign
 from ...core.storage import RunDir
-from ...core.storage.provenance import StoredSettings
 from ...studies.base import AggregationOptions
 from .best_method import BestMethod, find_best_methods
 from .cells import Cell, Ranking, collect_cells, rank_in_cells
@@ -159,7 +158,7 @@ def aggregate_curves(
     """
     scored_rows, columns, facts, failures = read_row_values(run, options)
     keys, confidence = scored_rows.keys, options.confidence
-    commands = list(map(StoredSettings.parse, run.read_all_metadata()))
+    commands = run.read_stored_settings()
     entries = collect_published_entries(commands)
     published = [
         build_published_columns(entries.get(key["fingerprint"], {}), key["objective"])

@@ -1,7 +1,4 @@
-"""Say what produced the rows of each fingerprint, and decide which rows share a metric.
-
-What the metadata of earlier releases lacks is derived here, and nowhere else.
-"""
+"""Give the rows of each fingerprint their description, and decide which rows share a metric."""
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -23,10 +20,10 @@ from ...core.components.building import PROJECT_PACKAGES
 from ...core.components.options import read_options
 from ...core.storage.provenance import (
     ComponentSettings,
-    Provenance,
     StoredSettings,
 )
 from ...errors import UsageError
+from ...studies.base.description import ResultDescription, describe_results
 from ...studies.base.titles import append_differences
 
 DEFAULT_METRIC = "regions"
@@ -84,12 +81,21 @@ class StoredMetric:
 
 @dataclass(frozen=True, kw_only=True)
 class RowSettings:
-    """What produced the rows of one fingerprint. `stored` is the last metadata that lists it."""
+    """The description of one fingerprint's rows, and their metric as a table knows it."""
 
-    stored: StoredSettings
+    description: ResultDescription
     metric: StoredMetric
-    method_settings: ComponentSettings
     plugins: Sequence[str]
+
+    @property
+    def stored(self) -> StoredSettings:
+        """The last metadata that lists the fingerprint."""
+        return self.description.stored
+
+    @property
+    def method_settings(self) -> ComponentSettings:
+        """The settings of the method, which are empty if they are unknown."""
+        return self.description.method.component.settings
 
     @cached_property
     def method(self) -> Method | None:
@@ -109,20 +115,21 @@ class RowSettings:
 
 
 def read_row_settings(
-    provenance: Sequence[Provenance], labels: Mapping[str, str | None], plugins: Sequence[str] = ()
+    stored_settings: Sequence[StoredSettings],
+    labels: Mapping[str, str | None],
+    plugins: Sequence[str] = (),
 ) -> dict[str, RowSettings]:
     """Return the settings of each fingerprint in `labels`, which holds its stored `judge`.
 
     Fingerprints share their `metric` exactly if they share its computation. The stored `judge`
     cannot decide that, because it omits some settings, and is only a name for a function.
     """
-    sources: dict[str, tuple[StoredSettings, str]] = {}
     identities: dict[str, str] = {}
     metrics: dict[str, StoredMetric] = {}
-    directions = read_metric_directions(provenance, plugins)
+    directions = read_metric_directions(stored_settings, plugins)
     unlisted = StoredSettings(fingerprints={fingerprint: fingerprint for fingerprint in labels})
-    for stored in [unlisted, *map(StoredSettings.parse, provenance)]:
-        for method, fingerprint in stored.fingerprints.items():
+    for stored in [unlisted, *stored_settings]:
+        for fingerprint in stored.fingerprints.values():
             if fingerprint not in labels:
                 continue
             label = labels[fingerprint]
@@ -130,16 +137,14 @@ def read_row_settings(
             earlier_names = metrics[identity].names if identity in metrics else ()
             names = tuple(dict.fromkeys([*metric.names, *earlier_names]))
             metrics[identity] = replace(metric, names=names)
-            sources[fingerprint], identities[fingerprint] = (stored, method), identity
+            identities[fingerprint] = identity
     metrics = _label_distinctly({identity: metrics[identity] for identity in identities.values()})
+    descriptions = describe_results(stored_settings, plugins, required=labels)
     return {
         fingerprint: RowSettings(
-            stored=stored,
-            metric=metrics[identities[fingerprint]],
-            method_settings=stored.methods.get(method) or {},
-            plugins=plugins,
+            description=descriptions[fingerprint], metric=metrics[identity], plugins=plugins
         )
-        for fingerprint, (stored, method) in sources.items()
+        for fingerprint, identity in identities.items()
     }
 
 

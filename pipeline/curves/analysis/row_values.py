@@ -129,12 +129,12 @@ def _describe_rows(
     options: AggregationOptions,
 ) -> ScoredRows:
     """Add the settings, the names and the measure of each group, and the cluster of each row."""
-    provenance = stored_rows.run.read_all_metadata()
+    stored_settings = stored_rows.run.read_stored_settings()
     labels = {key["fingerprint"]: key["judge"] for key in keys}
-    settings = read_row_settings(provenance, labels, options.plugins)
+    settings = read_row_settings(stored_settings, labels, options.plugins)
     keys = [{**key, "judge": settings[key["fingerprint"]].metric.label} for key in keys]
     keys = add_question_labels(keys, settings)
-    names = build_group_names(keys, provenance)
+    names = build_group_names(keys, stored_settings)
     cluster_N, unit_C = _assign_clusters(stored_rows, options)
     return ScoredRows(
         stored_rows=stored_rows,

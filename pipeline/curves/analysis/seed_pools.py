@@ -3,15 +3,24 @@
 Such methods are pooled: comparisons and charts treat their mean as one method.
 """
 
-import json
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from ...analysis.report import GroupName
-from ...core.storage.provenance import ComponentSettings
+from ...core.components import compute_fingerprint
+from ...studies.base.differences import INCIDENTAL_FIELDS, compute_identity
 from ...studies.base.titles import GroupKey
 from .row_settings import RowSettings
+
+FREE_COLUMNS = ("method", "objective", "fingerprint")
+FREE_FIELDS = (
+    *INCIDENTAL_FIELDS,
+    "method.component.seed",
+    *("model.loader", "model.name", "method.orders"),  # The columns of the rows name the models.
+    "metric.heatmap_rules",
+)
+"""The fields of a description in which the members of a pool may differ."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -28,32 +37,21 @@ def find_seed_pools(
     """Find the sets of two or more groups whose settings differ only in the method's `seed`."""
     seeds_by_identity: dict[str, dict[str, int]] = {}
     for key in keys:
-        fingerprint = key["fingerprint"]
-        method_settings = settings[fingerprint].method_settings
-        if "seed" in method_settings:
-            identity = _describe_without_seed(key, method_settings, names[fingerprint])
-            seeds_by_identity.setdefault(identity, {})[fingerprint] = method_settings["seed"]
+        own = settings[key["fingerprint"]]
+        if "seed" in own.method_settings:
+            labels = {column: x for column, x in key.items() if column not in FREE_COLUMNS}
+            identity = compute_fingerprint([labels, compute_identity(own.description, FREE_FIELDS)])
+            seeds = seeds_by_identity.setdefault(identity, {})
+            seeds[key["fingerprint"]] = own.method_settings["seed"]
     return [
         PooledSeeds(
             fingerprints=tuple(seeds),
             name=_build_pool_name([names[fingerprint] for fingerprint in seeds]),
         )
         for seeds in seeds_by_identity.values()
-        if len(set(seeds.values())) > 1
+        # A seed that occurs twice has been computed in two ways, which must not be averaged.
+        if len(set(seeds.values())) == len(seeds) > 1
     ]
-
-
-def _describe_without_seed(
-    key: GroupKey, method_settings: ComponentSettings, name: GroupName
-) -> str:
-    """Return a text that is equal for two groups exactly if they differ only in their seed."""
-    other_settings = {field: value for field, value in method_settings.items() if field != "seed"}
-    labels = {
-        column: value
-        for column, value in key.items()
-        if column not in ("method", "objective", "fingerprint")
-    }
-    return json.dumps([other_settings, labels, _get_variant_without_seed(name)], sort_keys=True)
 
 
 def _get_variant_without_seed(name: GroupName) -> str:

@@ -188,7 +188,7 @@ class _PairedSide:
         self._rows, self._paired_P = side.rows, paired_P
         groups, group_R = find_distinct_rows(side.rows, ["fingerprint", "objective", "judge"])
         labels = {fingerprint: judge for fingerprint, _, judge in groups}
-        self._settings = read_row_settings(side.run.read_all_metadata(), labels)
+        self._settings = read_row_settings(side.run.read_stored_settings(), labels)
         value_R, auc_R = (to_float_array(side.rows[name]) for name in ("value", DEFAULT_MEASURE))
         value_P = np.where(np.isnan(value_R), auc_R, value_R)[paired_P]  # Older rows lack `value`.
         self._value_P = pool_values(value_P, side.rows["counts"].take(paired_P), group_R[paired_P])

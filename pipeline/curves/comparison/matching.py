@@ -4,7 +4,7 @@ Rows are never merged. If a run has several candidates for a pair, the error nam
 distinguishes them. Rows without a partner are counted.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -17,8 +17,7 @@ from ...analysis.statistics.stored_rows import StoredRows
 from ...core.components import suggest_names
 from ...core.storage import RunDir
 from ...core.storage.parts import find_distinct_rows, mark_value
-from ...core.storage.provenance import StoredSettings
-from ...core.system.counts import format_count, format_subject
+from ...core.system.counts import format_count, format_subject, join_words
 from ...data.content import (
     HEATMAP_INPUT_PREFIX,
     have_different_inputs,
@@ -26,6 +25,8 @@ from ...data.content import (
     list_heatmap_hashes,
 )
 from ...errors import UsageError
+from ...studies.base.description import describe_results
+from ...studies.base.differences import INCIDENTAL_FIELDS, find_differences, format_differences
 from ..analysis.row_settings import read_row_settings
 from ..rows import hide_sampled_curves
 
@@ -42,6 +43,16 @@ COLUMNS_BY_ACROSS_OPTION = {
     "method": ("method",),
 }
 """The values of the setting `across`, and the columns in which each value lets the runs differ."""
+FREE_FIELDS = (*INCIDENTAL_FIELDS, "input.given_preprocessing", "model.precision", "model.ranking")
+"""The fields of a description in which paired rows may differ without a warning."""
+FIELDS_BY_ACROSS_OPTION = {
+    "model": ("model.loader", "model.name", "model.options", "model.weights"),
+    "masking": ("method.masking",),
+    "curve_masking": ("metric.masking",),
+    "order_model": ("method.orders",),
+    "method": ("method.component", "method.orders.fingerprints"),
+}
+"""The further such fields, for each value of the setting `across`."""
 IMAGE_COLUMNS = ("shard", "key")
 METHOD_COLUMNS = ("method", "objective")
 REQUIRED_COLUMNS = (
@@ -92,6 +103,8 @@ class MatchedRows:
         unmatched: For each side, the number of rows without a partner, by their description.
         n_changed_pairs: The number of pairs that were dropped because the bytes of their image or
             their label differ between the runs.
+        free_fields: The fields of their descriptions in which the sides are meant to differ.
+        plugins: The packages whose classes the descriptions may build.
     """
 
     sides: tuple[RunRows, RunRows]
@@ -99,9 +112,11 @@ class MatchedRows:
     against_indices_P: np.ndarray
     unmatched: tuple[Counter[str], Counter[str]]
     n_changed_pairs: int
+    free_fields: Collection[str] = FREE_FIELDS
+    plugins: Sequence[str] = ()
 
     def format_notes(self, names: tuple[str, str]) -> list[str]:
-        """Return one line for each reason why rows were left out. `names` names the two runs."""
+        """Return a line for each kind of omitted rows, and for each warning on the named runs."""
         notes = []
         for side, name, unmatched in zip(self.sides, names, self.unmatched, strict=True):
             if unmatched:
@@ -123,28 +138,30 @@ class MatchedRows:
                 "same stored heatmaps for both models. A heatmap explains one model, so write "
                 "them again for each checkpoint."
             )
-        if methods := self._list_methods_with_two_maps():
-            notes.append(
-                f"warning: Only one run has scored {', '.join(methods)} by the heatmaps of version "
-                "0.3, so some metrics cannot be compared. Repeat that run's command."
-            )
-        return notes
+        return [*notes, *self._describe_differences(names)]
 
-    def _list_methods_with_two_maps(self) -> list[str]:
-        """List the methods that only one run has scored by the heatmap rules of version 0.3."""
+    def _describe_differences(self, names: tuple[str, str]) -> list[str]:
+        """Warn of each setting in which paired rows differ although the user has not said so."""
         indices = self.indices_P, self.against_indices_P
         pairs, _ = find_distinct_pairs(self.sides, indices, ["method", "fingerprint"])
-        sources = [side.run.index_provenance() for side in self.sides]
-        methods = set()
-        for pair in pairs:
-            maps = {
-                StoredSettings.parse(source[fingerprint]).get_player_map(fingerprint)
-                for source, (_, fingerprint) in zip(sources, pair, strict=True)
-                if fingerprint in source
-            }
-            if maps == {"released", "revised"}:
-                methods.add(pair[0][0])
-        return sorted(methods)
+        first, second = (
+            describe_results(
+                side.run.read_stored_settings(), self.plugins, [pair[number][1] for pair in pairs]
+            )
+            for number, side in enumerate(self.sides)
+        )
+        methods_by_clause: dict[str, set[str]] = defaultdict(set)
+        for (method, own), (_, other) in pairs:
+            if own != other and first[own].stored.dataset and second[other].stored.dataset:
+                for difference in find_differences(first[own], second[other], self.free_fields):
+                    clause = format_differences([difference], *(f"in {name}" for name in names))
+                    methods_by_clause[clause].add(method)
+        all_methods = {method for (method, _), _ in pairs}
+        notes = []
+        for clause, methods in methods_by_clause.items():
+            rows = "rows" if methods == all_methods else f"rows of {join_words(sorted(methods))}"
+            notes.append(f"warning: The compared {rows} measure different things: {clause}.")
+        return notes
 
     def list_block_methods(self) -> list[str]:
         """List the methods whose heatmaps are upsampled bilinearly here, but not in `against`."""
@@ -196,6 +213,7 @@ def match_rows(
     *,
     across: Sequence[str] = (),
     where: tuple[RowFilter, RowFilter] = ({}, {}),
+    plugins: Sequence[str] = (),
 ) -> MatchedRows:
     """Pair the successful rows of a run and of a reference run, which may be the same directory.
 
@@ -248,6 +266,8 @@ def match_rows(
             _count_unmatched(against_side, against_indices_P, side, key_columns),
         ),
         n_changed_pairs=int(changed_P.sum()),
+        free_fields=[*FREE_FIELDS, *(x for name in across for x in FIELDS_BY_ACROSS_OPTION[name])],
+        plugins=plugins,
     )
 
 
@@ -342,9 +362,10 @@ def _label_metrics(runs: Sequence[RunDir], tables: Sequence[pa.Table]) -> Sequen
     """
     found = [find_distinct_rows(rows, ["fingerprint", "judge", "measure"]) for rows in tables]
     sides = [{fingerprint: judge for fingerprint, judge, _ in distinct} for distinct, _ in found]
-    provenance = [metadata for run in runs for metadata in run.read_all_metadata()]
+    stored_settings = [stored for run in runs for stored in run.read_stored_settings()]
     stored = sides[0] | sides[1]
-    metrics = {name: row.metric for name, row in read_row_settings(provenance, stored).items()}
+    settings = read_row_settings(stored_settings, stored)
+    metrics = {fingerprint: own.metric for fingerprint, own in settings.items()}
 
     def is_ambiguous(judges: Mapping[str, str | None]) -> bool:
         pairs = {(judge, metrics[fingerprint].label) for fingerprint, judge in judges.items()}

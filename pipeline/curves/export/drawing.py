@@ -50,8 +50,7 @@ class MapRenderer:
     """
 
     def __init__(self, run: RunDir, what: str, size: str, plugins: Sequence[str]):
-        self._provenance = run.index_provenance()
-        self._settings = {name: StoredSettings.parse(x) for name, x in self._provenance.items()}
+        self._settings = run.index_stored_settings()
         self._what = what
         self._uses_original_size = size == "image"
         self._plugins = plugins
@@ -178,7 +177,7 @@ class MapRenderer:
             with self._lock:
                 if cache_key not in self._readers:
                     self._readers[cache_key] = RunImageReader(
-                        row["fingerprint"], self._provenance, self._plugins
+                        row["fingerprint"], self._settings, self._plugins
                     )
             shared_reader = self._readers[cache_key]
             if shared_reader.open_error:

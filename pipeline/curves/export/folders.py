@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 
 from ...analysis.report.image_reader import GalleryRow
 from ...core.storage import RunDir
-from ...core.storage.provenance import Provenance
+from ...core.storage.provenance import StoredSettings
 from ...core.system.file_names import escape_name
 from ...studies.base.titles import LABEL_HEADINGS, GroupKey, build_group_names
 
@@ -43,7 +43,7 @@ class MapFolder(NamedTuple):
 
 def assign_folders(
     run: RunDir,
-    metadata: Sequence[Provenance],
+    stored_settings: Sequence[StoredSettings],
     groups: Sequence[GroupKey],
     *,
     split_by_metric: bool,
@@ -68,7 +68,7 @@ def assign_folders(
     named_groups = [
         {**first_groups[map_id], **ignored_labels} for map_id in dict.fromkeys(reversed(map_ids))
     ]
-    names = build_group_names(named_groups, metadata)
+    names = build_group_names(named_groups, stored_settings)
     folders = []
     for map_id, group in zip(map_ids, groups, strict=True):
         title = names[first_groups[map_id]["fingerprint"]].title

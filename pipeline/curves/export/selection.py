@@ -98,7 +98,9 @@ def select_rows(
     summaries = run.map_part_tables([*GROUP_COLUMNS, "shard", "key", "status"], _summarize_part)
     _check_methods(run, summaries, only)
     groups, group_index_R = _merge_groups(summaries)
-    folders = assign_folders(run, run.read_all_metadata(), groups, split_by_metric=split_by_metric)
+    folders = assign_folders(
+        run, run.read_stored_settings(), groups, split_by_metric=split_by_metric
+    )
     folder_index_R = _number_folders(folders, groups, only)[group_index_R]
     image_hash_R = np.concatenate([summary.image_hash_R for summary in summaries])
     is_ok_R = np.concatenate([summary.is_ok_R for summary in summaries])

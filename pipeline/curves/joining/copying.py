@@ -4,7 +4,6 @@ Each file is written atomically, and the next join counts its rows as the target
 interrupted join therefore continues where it stopped.
 """
 
-import json
 import logging
 import os
 import uuid
@@ -25,7 +24,7 @@ from ...core.system.progress_bars import show_progress
 from ...core.system.retry import call_with_retries
 from ...errors import RunError, UsageError
 from ...runtime.run.reuse.stamps import ShardStamps
-from ...studies.base.work.fingerprints import select_model_identity
+from ...studies.base.differences import compute_identity
 from ..rows import CURVES
 from .directories import Directory
 from .index import RowIndex, combine_columns, list_distinct
@@ -37,6 +36,11 @@ COPY_THREADS = 4
 """Each holds one file in memory."""
 RELATIVE_TOLERANCE, ABSOLUTE_TOLERANCE = 1e-3, 1e-5
 """The difference that rounding may cause between two copies of a row."""
+FREE_OF_MODEL = (
+    *("images", "input.decoding", "quantity.target", "quantity.answer", "method", "metric"),
+    *("model.loader", "model.name", "model.precision", "model.ranking"),
+)
+"""The fields in which results may differ although they come from one model."""
 
 
 def choose_rows(index: RowIndex, unconfirmed: Collection[str]) -> np.ndarray:
@@ -64,15 +68,14 @@ def name_models(index: RowIndex) -> dict[str, str]:
         (source, fingerprint): entry.model
         for source in index.sources
         for entry in source.entries
-        for fingerprint in entry.provenance["fingerprints"].values()
+        for fingerprint in entry.settings.fingerprints.values()
     }
-    names: dict[str, dict[Directory, dict[str, str]]] = defaultdict(lambda: defaultdict(dict))
+    names: dict[object, dict[Directory, dict[str, str]]] = defaultdict(lambda: defaultdict(dict))
     columns = (index.directory, index.fingerprint, index.model)
     for directory, fingerprint, name in list_distinct(index.current_N, *columns):
-        stored = index.provenance[fingerprint]
-        settings = select_model_identity({"_target_": "", **stored["config"].get("model", {})})
-        identity = [stored.get("weights_hash") or name, stored.get("preprocessing"), settings]
-        own = names[json.dumps(identity, sort_keys=True)][directory]
+        description = index.settings[fingerprint].description
+        identity = description.model.weights or name, compute_identity(description, FREE_OF_MODEL)
+        own = names[identity][directory]
         own.setdefault(fingerprint, renamed.get((directory, fingerprint)) or name)
     chosen: dict[str, str] = {}
     for by_directory in names.values():

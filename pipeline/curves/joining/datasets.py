@@ -90,7 +90,7 @@ def keep_distinct(values: Iterable[Value]) -> list[Value]:
 
 
 def _list_datasets(directory: Directory) -> list[Settings]:
-    datasets = (x["config"].get("dataset", {}) for x in (*directory.requested, *directory.stored))
+    datasets = (x.dataset for x in (*directory.requested, *directory.stored))
     return [dataset for dataset in datasets if "name" in dataset]
 
 

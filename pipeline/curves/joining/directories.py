@@ -1,8 +1,7 @@
 """Find the sources of a join, and read what each directory records about its rows."""
 
-import json
 import os
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from functools import cached_property
 from itertools import chain
 from typing import Any
@@ -11,6 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...core.storage import OutdatedRows, RunDir
+from ...core.storage.provenance import StoredSettings, keep_distinct_settings
 from ...core.storage.scope import load_last_scope, was_joined_last
 from ...core.storage.trials import read_trials
 from ...core.storage.versions import RowVersion, VersionRecord
@@ -22,6 +22,7 @@ from ...errors import UsageError
 from ...runtime.config.history import COMMAND_FILE
 from ...runtime.run.reuse.join_requests import load_requests
 from ...runtime.run.reuse.lock import LOCK_DIRECTORY, Lock
+from ...studies.base.description import Describer, ResultDescription
 from ...studies.base.registry import load_row_kinds
 from ..rows import CURVES
 
@@ -45,7 +46,7 @@ class Directory:
         join_requests: What the directories of earlier joins were to compute.
         order_fingerprints: The fingerprint of the orders, by that of the rows.
         parts: The columns of `INDEX_SCHEMA` for each Parquet file, by its name.
-        stored: The distinct provenances of these files.
+        stored: The distinct metadata of these files.
     """
 
     def __init__(self, run: RunDir):
@@ -60,12 +61,10 @@ class Directory:
         self.was_joined_last = was_joined_last(run)
         self.join_requests = load_requests(run)
         self.outdated = OutdatedRows(run)
-        self._distinct: dict[str, Mapping[str, Any]] = {}
         self.order_fingerprints: dict[str, str] = {}
         columns = [*TEXT_COLUMNS, "order_fingerprint", "value", "status"]
         self.parts = dict(run.map_part_tables(columns, self._index_part))
-        provenances = chain.from_iterable(run.map_part_paths(self._read_provenances))
-        self.stored = list({id(x): x for x in provenances}.values())
+        self.stored = keep_distinct_settings(chain(*run.map_part_paths(run.read_part_settings)))
         self.record = VersionRecord(run)
         self.trials = read_trials(run)
 
@@ -82,16 +81,20 @@ class Directory:
         return [x for x in self.record.current.values() if x.fingerprint in self.fingerprints]
 
     @property
-    def requested(self) -> list[Mapping[str, Any]]:
-        """The provenances of the last command, which has the latest names and paths."""
-        return [entry.provenance for entry in self.entries]
+    def requested(self) -> list[StoredSettings]:
+        """The metadata of the last command, which has the latest names and paths."""
+        return [entry.settings for entry in self.entries]
 
-    def iter_results(self) -> Iterator[tuple[str, str, Mapping[str, Any]]]:
-        """Yield the method, the fingerprint and each stored provenance of the rows."""
-        for provenance in self.stored:
-            for method, fingerprint in provenance["fingerprints"].items():
-                if fingerprint in self.fingerprints:
-                    yield method, fingerprint, provenance
+    @cached_property
+    def descriptions(self) -> list[ResultDescription]:
+        """A description of the rows for each stored metadata that lists their fingerprint."""
+        describer = Describer()
+        return [
+            describer.describe(stored, method)
+            for stored in self.stored
+            for method, fingerprint in stored.fingerprints.items()
+            if fingerprint in self.fingerprints
+        ]
 
     def read_file(self, *path: str) -> bytes:
         """Return the content of a file, or raise FileNotFoundError."""
@@ -106,13 +109,6 @@ class Directory:
         is_ok = pc.fill_null(pc.equal(rows["status"], "ok"), False)
         columns = [*map(pc.dictionary_encode, texts), rows["value"], is_ok]
         return name, pa.table([*columns, self.outdated.mark_rows(rows)], schema=INDEX_SCHEMA)
-
-    def _read_provenances(self, path: str) -> list[Mapping[str, Any]]:
-        """Read a part's provenances, of which thousands of parts share one copy in memory."""
-        stored = [
-            {"config": {}, "fingerprints": {}} | x for x in self.run.read_part_provenances(path)
-        ]
-        return [self._distinct.setdefault(json.dumps(x, sort_keys=True), x) for x in stored]
 
 
 def read_sources(patterns: Sequence[str], target: RunDir) -> list[Directory]:

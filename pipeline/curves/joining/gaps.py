@@ -1,14 +1,14 @@
 """Find what each directory of a join was to compute, and whether it has finished."""
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from functools import cached_property
-from typing import Any
 
 import numpy as np
 
 from ...core.storage import RunDir
 from ...core.storage.outdated import SCOPE_FOLDER
+from ...core.storage.provenance import StoredSettings
 from ...core.storage.scope import list_join_gaps
 from ...runtime.run.early_stopping import DECISION_FILE
 from ...runtime.run.reuse.join_requests import (
@@ -76,7 +76,7 @@ class Gaps:
         """List the requests of the last command, after those that only the rows tell of."""
         problem = self.problems[directory]
         if problem and directory.scope is None:
-            last = self._list_stored(directory, _guess_last_provenances(directory))
+            last = self._list_stored(directory, _guess_last_settings(directory))
         elif self._is_running(directory):
             last = [x._replace(images=None) for x in last]
         known = [*directory.join_requests, *last]
@@ -92,12 +92,12 @@ class Gaps:
         return [*earlier, *(x._replace(problem=problem) for x in last)]
 
     def _list_stored(
-        self, directory: Directory, stored: Iterable[Mapping[str, Any]]
+        self, directory: Directory, stored_settings: Iterable[StoredSettings]
     ) -> list[Request]:
         return [
-            build_request(provenance, method, objective)
-            for provenance in stored
-            for method, fingerprint in provenance["fingerprints"].items()
+            build_request(stored, method, objective)
+            for stored in stored_settings
+            for method, fingerprint in stored.fingerprints.items()
             for objective in self._objectives[directory, fingerprint]
             if fingerprint in directory.fingerprints
         ]
@@ -184,17 +184,15 @@ def lacks_rows(run: RunDir) -> bool:
 
 
 def _has_stopped_with_verdict(directory: Directory) -> bool:
-    stops_early = any((x["config"].get("until") or {}).get("method") for x in directory.requested)
+    stops_early = any(x.until.get("method") for x in directory.requested)
     return stops_early and bool(
         directory.run.read_optional_json(DECISION_FILE, dict).get("verdict")
     )
 
 
-def _guess_last_provenances(directory: Directory) -> list[Mapping[str, Any]]:
-    """Return the provenances that fit the settings of a killed command, or else all of them."""
-
-    def describe(settings: Mapping[str, Any]) -> list[Any]:
-        return [settings.get("methods"), settings.get("dataset")]
-
-    last = list(map(describe, read_last_accepted_settings(directory.run)))
-    return [x for x in directory.stored if describe(x["config"]) in last] or directory.stored
+def _guess_last_settings(directory: Directory) -> list[StoredSettings]:
+    """Return the metadata that fits the settings of a killed command, or else all metadata."""
+    last = [
+        (x.get("methods"), x.get("dataset")) for x in read_last_accepted_settings(directory.run)
+    ]
+    return [x for x in directory.stored if (x.methods, x.dataset) in last] or directory.stored

@@ -6,7 +6,7 @@ that each source had at its last join, so that the target can follow a source's 
 
 import json
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import cached_property
 from itertools import combinations
@@ -16,16 +16,23 @@ import numpy as np
 
 from ...core.components import build_component
 from ...core.storage.outdated import SCOPE_FOLDER
+from ...core.storage.provenance import StoredSettings
 from ...core.system.counts import format_count
-from ...data import get_dataset_fingerprint_settings
 from ...data.content import HEATMAP_INPUT_PREFIX, IMAGE_INPUT, split_content
 from ...errors import UsageError
 from ...inference.players.protocol import PlayersTraits
+from ...studies.base.description import ResultDescription
+from ...studies.base.differences import INCIDENTAL_FIELDS, compute_identity
 from .directories import Directory
 from .index import Column, RowIndex, combine_codes, combine_columns, list_distinct
 from .methods import REPEAT_ADVICE
 
 INPUTS_FILE = f"{SCOPE_FOLDER}/joined-inputs.json"
+FREE_OF_READING = (
+    *INCIDENTAL_FIELDS,
+    *("model", "input.preprocessing", "input.given_preprocessing", "quantity", "method", "metric"),
+)
+"""The fields in which results may differ although they have decoded the same files alike."""
 
 
 class ImageVersions:
@@ -99,16 +106,20 @@ class ImageVersions:
         """Yield an input's name, what rows must share to hash it alike, and each row's hash."""
         index = self._index
 
-        def describe(*names: str) -> Column:
-            return index.fingerprint.map(lambda x: _describe_reading(index.provenance[x], *names))
+        readings = {x: _describe_reading(own.description) for x, own in index.settings.items()}
+
+        def describe(select: Callable[[StoredSettings], object]) -> Column:
+            return index.fingerprint.map(
+                lambda x: (readings[x], repr(select(index.settings[x].stored)))
+            )
 
         hashes = {content: split_content(content) for content in index.content.values}
-        of_model = describe("weights_hash")
+        of_model = describe(lambda stored: stored.weights_hash)
         for name in sorted(set().union(*hashes.values())):
             version = index.content.map({x: own.get(name) for x, own in hashes.items()}.get)
             if name == IMAGE_INPUT:  # Its hash covers the label, as the model numbers it.
                 yield "bytes or labels", of_model, version
-                yield "bytes or labels", describe("class_names", "n_classes"), version
+                yield "bytes or labels", describe(lambda x: (x.class_names, x.n_classes)), version
             elif name.startswith(HEATMAP_INPUT_PREFIX):
                 yield "stored heatmaps", index.fingerprint, version
             else:
@@ -168,16 +179,16 @@ def _list_inputs(content: str) -> list[str]:
     return [image, *(f"{image} {other}" for other in others)] if content else []
 
 
-def _describe_reading(provenance: Mapping[str, Any], *names: str) -> str:
-    """Describe the settings that enter the hash of an image, and some entries of a provenance."""
-    config = provenance["config"]
-    members: Any = config.get("players") or {}
+def _describe_reading(result: ResultDescription) -> str:
+    """Describe the settings that enter the hash of an image, apart from the model's classes."""
+    stored = result.stored
+    members: Any = stored.players
     with suppress(UsageError, AttributeError, OSError):  # The class of a plugin is not loaded.
         members = list(PlayersTraits(build_component(members, "players")).members)
     reading = [
-        get_dataset_fingerprint_settings(config.get("dataset", {})),
+        compute_identity(result, FREE_OF_READING),
         members,
-        config.get("model", {}).get("match"),
-        config.get("answer") if config.get("target") == "label" else None,
+        stored.model.get("match"),
+        stored.answer if stored.target == "label" else None,
     ]
-    return json.dumps([*reading, *map(provenance.get, names)], sort_keys=True)
+    return json.dumps(reading, sort_keys=True)

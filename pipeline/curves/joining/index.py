@@ -3,7 +3,7 @@
 The shape suffix N stands for all these rows, in the order of the directories and their parts.
 """
 
-from collections.abc import Callable, Container, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Hashable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow as pa
 
 from ...core.storage.parts import dictionary_encode
+from ...core.storage.provenance import keep_distinct_settings
 from ..analysis.row_settings import RowSettings, read_row_settings
 from .directories import INDEX_SCHEMA, Directory
 
@@ -85,22 +86,16 @@ class RowIndex:
         return among_N & np.isin(self.identity_N, self.identity_N[of_N])
 
     @cached_property
-    def provenance(self) -> dict[str, Mapping[str, Any]]:
-        """A stored provenance for each fingerprint. It is empty if no file lists that."""
-        found = {x: stored for own in self.directories for _, x, stored in own.iter_results()}
-        return {x: found.get(x, {"config": {}}) for x in self.fingerprint.values}
-
-    @cached_property
     def settings(self) -> dict[str, RowSettings]:
         """The settings behind each fingerprint, as the joined table would read them."""
         labels = dict(list_distinct(np.ones_like(self.ok_N), self.fingerprint, self.judge))
-        stored: Any = list({id(x): x for x in self.provenance.values()}.values())
-        return read_row_settings(stored, labels)
+        stored = {x.fingerprint: x.stored for own in self.directories for x in own.descriptions}
+        return read_row_settings(keep_distinct_settings(stored.values()), labels)
 
     @cached_property
     def methods(self) -> dict[str, str]:
         """The name of each fingerprint's method, for messages."""
-        found = {x: method for own in self.directories for method, x, _ in own.iter_results()}
+        found = {x.fingerprint: x.method.name for own in self.directories for x in own.descriptions}
         return {x: found.get(x) or x for x in self.fingerprint.values}
 
 

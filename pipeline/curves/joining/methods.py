@@ -22,17 +22,17 @@ from ...core.components.user_code.functions import CODE_FOLDER
 from ...core.storage import RunDir, rewrite
 from ...core.storage.trials import compare_trials, read_trial_image, save_trials
 from ...core.storage.versions import RowVersion, VersionRecord
-from ...data import get_dataset_fingerprint_settings
 from ...errors import UsageError
 from ...runtime.run.reuse.stored_state import PATCHED_ORDERS_FILE
-from ...studies.base.work.fingerprints import select_model_identity
+from ...studies.base.differences import INCIDENTAL_FIELDS, compute_identity
 from ..analysis.row_settings import RowSettings
 from .directories import Directory
 from .index import RowIndex
 
 logger = logging.getLogger(__name__)
 
-ORDER_SETTINGS = ("players", "masking", "target", "answer", "orders")
+FREE_OF_COMPUTATION = (*INCIDENTAL_FIELDS, "metric.component", "metric.heatmap_rules")
+"""The fields in which two results of one computation may differ. A label stands for the metric."""
 RELEASE_CAUSE = "Its settings are equal, but another release or other files have computed it."
 REPEAT_ADVICE = "Repeat the command of the outdated directory, or leave it out."
 
@@ -297,20 +297,12 @@ def _list_computations(directory: Directory, settings: Mapping[str, RowSettings]
     their orders have the same fingerprint, however they were spelled, or else the same settings.
     """
     versions: _Versions = defaultdict(dict)
-    for method, fingerprint, provenance in directory.iter_results():
-        config = provenance["config"]
-        engine, model = config.get("engine") or {}, {"_target_": "", **config.get("model", {})}
-        scoring = [settings[fingerprint].metric.label, config.get("curve_masking")]
-        order_settings = [
-            config.get("methods", {}).get(method, fingerprint),
-            *map(config.get, ORDER_SETTINGS),
-            *(model["_target_"], model.get("name"), select_model_identity(model)),
-            get_dataset_fingerprint_settings(config.get("dataset", {})),
-            *(engine.get("precision"), engine.get("ranking") or "fp32"),
-            *map(provenance.get, ("weights_hash", "preprocessing")),
-        ]
+    for result in directory.descriptions:
+        fingerprint, label = result.fingerprint, settings[result.fingerprint].metric.label
+        identities: list[object] = [compute_identity(result, FREE_OF_COMPUTATION)]
         # The fingerprint of borrowed orders does not tell which model has scored them.
-        order = None if config.get("orders") else directory.order_fingerprints.get(fingerprint)
-        for identity in filter(None, (order_settings, order)):
-            versions[compute_fingerprint([identity, scoring])][fingerprint] = {fingerprint}
+        if not result.method.orders and (order := directory.order_fingerprints.get(fingerprint)):
+            identities.append([order, result.metric.masking.identity])
+        for identity in identities:
+            versions[compute_fingerprint([identity, label])][fingerprint] = {fingerprint}
     return versions

@@ -4,6 +4,7 @@ import json
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 
 import pyarrow as pa
 
@@ -31,7 +32,7 @@ def join_scopes(
     groups: dict[str, list[ScopeEntry]] = defaultdict(list)
     for source in index.sources:
         for entry in source.entries or _request_all_rows(index, source):
-            rows = [entry.provenance["fingerprints"], sorted(entry.provenance["wanted"])]
+            rows = [entry.settings.fingerprints, sorted(entry.settings.wanted or ())]
             groups[json.dumps(rows, sort_keys=True)].append(entry)
     united: dict[frozenset[int], KeysByShard] = {}  # Most entries of a source share their keys.
     entries = []
@@ -39,13 +40,13 @@ def join_scopes(
         keys = {id(entry.keys_by_shard): entry.keys_by_shard for entry in group}
         if frozenset(keys) not in united:
             united[frozenset(keys)] = _unite_keys(list(keys.values()))
-        provenance = datasets.update_provenance(group[0].provenance)
-        names = filter(None, map(model_names.get, provenance["fingerprints"].values()))
-        config = {**provenance["config"], "out": index.target.name}
+        first = group[0]
+        names = filter(None, map(model_names.get, first.settings.fingerprints.values()))
+        dataset = datasets.get(first.settings.dataset)
         entries.append(
-            ScopeEntry(
-                provenance={**provenance, "config": config},
-                model=next(names, group[0].model),
+            replace(
+                first.replace_settings(dataset=dataset, out=index.target.name),
+                model=next(names, first.model),
                 keys_by_shard=united[frozenset(keys)],
             )
         )
@@ -109,10 +110,9 @@ def _request_all_rows(index: RowIndex, source: Directory) -> list[ScopeEntry]:
     keys_by_shard = {shard: pa.array(own) for shard, own in keys.items()}
     entries = []
     for stored in source.stored:
-        methods = stored["fingerprints"].items()
+        methods = stored.fingerprints.items()
         if wanted := [[name, x] for name, fingerprint in methods for x in objectives[fingerprint]]:
-            provenance = {"class_names": None, "metric_list": None, **stored, "wanted": wanted}
-            entries.append(ScopeEntry(provenance=provenance, model="", keys_by_shard=keys_by_shard))
+            entries.append(ScopeEntry.request_stored(stored, wanted, keys_by_shard))
     return entries
 
 

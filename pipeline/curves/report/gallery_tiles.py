@@ -15,6 +15,7 @@ from ...analysis.report.gallery import Gallery
 from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...attribution.methods.pairs.details import PairDetails
 from ...core.storage import RunDir
+from ...core.storage.provenance import keep_distinct_settings
 from ...errors import UsageError
 from ..analysis.row_settings import StoredMetric, read_row_settings
 from ..stored_gains import find_gaining_players
@@ -51,13 +52,15 @@ class OrderGallery(Gallery):
 
     def __init__(self, run: RunDir, names: Mapping[str, GroupName], plugins: Sequence[str]):
         super().__init__(run, names, plugins)
-        self._metadata = run.read_all_metadata()
+        self._all_settings = keep_distinct_settings(run.read_stored_settings())
         self._metrics: dict[str, StoredMetric] = {}
 
     def _add_display_columns(self, row: GalleryRow) -> GalleryRow:
         fingerprint = row["fingerprint"]
         if fingerprint not in self._metrics:
-            settings = read_row_settings(self._metadata, {fingerprint: row["judge"]}, self._plugins)
+            settings = read_row_settings(
+                self._all_settings, {fingerprint: row["judge"]}, self._plugins
+            )
             self._metrics[fingerprint] = settings[fingerprint].metric
         return super()._add_display_columns(row) | {"metric": self._metrics[fingerprint]}
 

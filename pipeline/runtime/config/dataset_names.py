@@ -125,7 +125,7 @@ class _StoredDatasets:
         self._class_levels: dict[str, int | None] = {}
         with suppress(UsageError, OSError):  # The command explains an unusable directory itself.
             self._run = RunDir(settings["out"], load_row_kind(STUDY_BY_COMMAND[command]))
-            for dataset in (stored.get("dataset") or {} for stored in self._run.list_settings()):
+            for dataset in (stored.dataset for stored in self._run.read_stored_settings()):
                 if paths := _list_paths(dataset):
                     self.paths_by_name.setdefault(dataset["name"], set()).add(paths)
                     self._class_levels[dataset["name"]] = dataset.get("class_level")

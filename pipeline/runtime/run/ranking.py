@@ -117,25 +117,23 @@ def _choose_ranking(
 def _read_stored_precisions(run: RunDir, options: ModelOptions, work: "Work") -> set[str]:
     """Return the ranking precisions of the stored rows with this model and kind of masking.
 
-    The rows that the work reuses count too. Rows of earlier releases count as fp32.
+    The rows that the work reuses count too.
     """
     recover_staging(run)
-    all_metadata = run.read_all_metadata()
+    stored_settings = run.read_stored_settings()
     if work.source_kind not in (None, run.kind):
-        all_metadata += RunDir(run.out, work.source_kind).read_all_metadata()
-    stored = (
-        read_options(ModelOptions, metadata.get("config") or {})
-        for metadata in all_metadata
-        if metadata.get("weights_hash") == work.model.weights_hash
-    )
+        stored_settings += RunDir(run.out, work.source_kind).read_stored_settings()
     return {
-        x.engine.ranking or "fp32" for x in stored if _drops_tokens(x) == _drops_tokens(options)
+        stored.ranking
+        for stored in stored_settings
+        if stored.weights_hash == work.model.weights_hash
+        and _drops_tokens(stored.masking) == _drops_tokens(options.masking)
     }
 
 
-def _drops_tokens(options: ModelOptions) -> bool:
+def _drops_tokens(masking: Settings | None) -> bool:
     """Return whether the masking is `token_drop`, which needs a copy of its own."""
-    return str((options.masking or {}).get("_target_")).endswith(".TokenDrop")
+    return str((masking or {}).get("_target_")).endswith(".TokenDrop")
 
 
 def _is_run_worth_a_fast_copy(work: "Work", n_images: int) -> bool:

@@ -19,6 +19,7 @@ from ...core.compat.old_members import serve_old_members
 from ...core.compat.old_settings import omit_later_defaults
 from ...core.components import compute_fingerprint
 from ...core.components.limits import at_least, check_limits, setting
+from ...core.components.run_settings import select_row_settings
 from ...core.storage import RunDir, Storage
 from ...errors import UsageError
 from ...studies.base import Study
@@ -29,17 +30,8 @@ if TYPE_CHECKING:
     import optuna
 
 JOURNAL_FILE = "optuna.journal"
-IGNORED_SETTINGS = (
-    "cluster",
-    "tracking",
-    "lock",
-    "retry",
-    "max_failed",
-    "out",
-    "published",
-    "table",
-)
-"""The settings that no row depends on. A search is continued even if they have changed."""
+ALSO_IN_STUDY_NAME = ("label_check", "plugins", "until", "names", "display_names")
+"""These settings affect no row, but the names of stored studies hash them."""
 EvaluateCell = Callable[[Mapping[str, str]], float | None]
 """Runs the cell with these options and returns its value, or None if the cell has failed."""
 
@@ -115,7 +107,7 @@ class Adaptive:
 
         A line is yielded for each trial, and a last line for the best successful trial. `settings`
         are those of any cell. A change in them starts a new search, unless the setting is swept or
-        is one of `IGNORED_SETTINGS`.
+        affects neither a row nor the study's name.
 
         Raises:
             UsageError: If Optuna cannot be imported, or `out` is not a local directory.
@@ -187,11 +179,7 @@ class Adaptive:
             ) from None
         optuna.logging.set_verbosity(optuna.logging.WARNING)
         direction = self.direction or "minimize"
-        row_settings = {
-            name: value
-            for name, value in omit_later_defaults(settings).items()
-            if name not in IGNORED_SETTINGS
-        }
+        row_settings = select_row_settings(omit_later_defaults(settings), keep=ALSO_IN_STUDY_NAME)
         identity = {
             "axes": [asdict(axis) for axis in axes],
             "settings": _remove_swept_settings(row_settings, {axis.option for axis in axes}),

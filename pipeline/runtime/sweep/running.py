@@ -114,7 +114,7 @@ class _SweepRunner:
                     return None
                 _save_records([result])
                 scope = result.outcome.scope
-                of_first_metric = scope.entries[0].provenance["fingerprints"]
+                of_first_metric = scope.entries[0].settings.fingerprints
                 return strategy.compute_trial_value(scope.open(run.out, self.kind), of_first_metric)
 
             for line in strategy.search(run.out, self.sweep.axes, settings, evaluate_cell):

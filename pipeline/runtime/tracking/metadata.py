@@ -12,15 +12,13 @@ from typing import Any
 
 from ...core.compat.old_settings import omit_later_defaults
 from ...core.components import compute_fingerprint
+from ...core.components.run_settings import select_row_settings
 from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...studies.base import StudySummary
 
-UNLOGGED_SETTINGS = (
-    *("cluster", "lock", "tracking", "label_check"),
-    *("retry", "max_failed", "published", "table"),
-)
-"""Settings that do not affect the results, or by which runs are not compared."""
+ALSO_LOGGED = ("out", "plugins", "until", "names", "display_names")
+"""These settings affect no row, but are logged. They thus enter the names of runs."""
 NAME_RULES = {
     "artifact": (r"[^a-zA-Z0-9_.-]", 128),
     "project": (r"[^ -~]|[/\\#?%:]", 128),
@@ -77,7 +75,7 @@ def compute_aggregation_id(settings: Mapping[str, Any], summaries: Sequence[Stud
             list(map(dict, summary.rows)),
             dict(summary.numbers),
             dict(summary.texts),
-            sorted({str(stored.get("weights_hash")) for stored in summary.run.read_all_metadata()}),
+            sorted({stored.weights_hash for stored in summary.run.read_stored_settings()}),
         ]
         for summary in summaries
     ]
@@ -88,18 +86,16 @@ def compute_aggregation_id(settings: Mapping[str, Any], summaries: Sequence[Stud
 
 
 def select_logged_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the config of a tracked run: no `UNLOGGED_SETTINGS`, and with secrets redacted."""
-    return redact_secrets(
-        {key: value for key, value in settings.items() if key not in UNLOGGED_SETTINGS}
-    )
+    """Return the config of a tracked run, with its secrets redacted."""
+    return redact_secrets(select_row_settings(settings, keep=ALSO_LOGGED))
 
 
 def merge_evaluation_settings(summaries: Sequence[StudySummary]) -> dict[str, Any]:
     """Combine the logged settings of all evaluations whose rows were aggregated."""
     settings_by_fingerprints = {
-        json.dumps(provenance["fingerprints"]): select_logged_settings(provenance["config"])
+        json.dumps(stored.fingerprints): select_logged_settings(stored.command_settings)
         for summary in summaries
-        for provenance in summary.run.read_all_metadata()
+        for stored in summary.run.read_stored_settings()
     }
     return merge_settings(list(settings_by_fingerprints.values()))
 

@@ -72,7 +72,7 @@ def _drop_other_commands(
 ) -> tuple[list[RunRecord], list[str]]:
     """Return the evaluations and the table files that belong to the summarised command."""
     evaluation_ids = {
-        metadata.compute_evaluation_id(entry.provenance["config"])
+        metadata.compute_evaluation_id(entry.settings.command_settings)
         for summary in summaries
         if isinstance(summary.run, RunView)
         for entry in summary.run.scope.entries

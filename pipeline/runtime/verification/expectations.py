@@ -7,18 +7,16 @@ from typing import Any
 
 import yaml
 
+from ...core.components.run_settings import select_row_settings
 from ...core.storage import RunDir, Storage
+from ...core.storage.provenance import StoredSettings, keep_distinct_settings
 from ...core.system.error_messages import format_one_line
 from ...data import get_dataset_fingerprint_settings
 from ...errors import UsageError
 from ...studies.base import get_study_name, list_method_names
 from .survey import PartSurvey, RowKey
 
-IGNORED_SETTINGS = (
-    *("out", "cluster", "tracking", "lock", "label_check", "retry", "max_failed", "plugins"),
-    *("methods", "names", "findings"),
-)
-"""Settings that affect no fingerprint, or that are compared separately for each method."""
+SEPARATELY_COMPARED_SETTINGS = ("methods", "findings")
 
 Settings = Mapping[str, Any]
 DatasetRequest = tuple[Settings, set[RowKey]]
@@ -71,85 +69,78 @@ def collect_expected_rows(
     for survey in surveys:
         for fingerprint, variant in survey.row_counts:
             variants_by_fingerprint[fingerprint].add(variant)
-    distinct_provenances = {
-        json.dumps(provenance, sort_keys=True): provenance
-        for survey in surveys
-        for provenance in survey.provenances
-        if _is_valid_provenance(provenance)
-    }
-    stored = list(distinct_provenances.values())
-    provenances = [*stored, *(_infer_provenance(config, stored) for config in accepted)]
+    distinct = keep_distinct_settings(stored for survey in surveys for stored in survey.settings)
+    stored_settings = list(filter(_is_valid, distinct))
+    inferred = [_infer_settings(config, stored_settings) for config in accepted]
 
     method_names: dict[RowKey, str] = {}
     requests: dict[str, DatasetRequest] = {}
-    for provenance in provenances:
-        dataset = provenance["config"]["dataset"]
+    for stored in (*stored_settings, *inferred):
+        dataset = stored.dataset
         _, row_keys = requests.setdefault(json.dumps(dataset, sort_keys=True), (dataset, set()))
-        for method, variant in _list_requested_rows(provenance, variants_by_fingerprint):
-            row_key = (provenance["fingerprints"][method], variant)
+        for method, variant in _list_requested_rows(stored, variants_by_fingerprint):
+            row_key = (stored.fingerprints[method], variant)
             method_names[row_key] = method
             row_keys.add(row_key)
     return method_names, list(requests.values())
 
 
 def _list_requested_rows(
-    provenance: Settings, variants_by_fingerprint: Mapping[str, set[Any]]
-) -> list[tuple[str, Any]]:
-    """Return the (method, variant) pairs that a provenance requests for each image.
+    stored: StoredSettings, variants_by_fingerprint: Mapping[str, set[Any]]
+) -> Sequence[Sequence[Any]]:
+    """Return the (method, variant) pairs that some metadata requests for each image.
 
-    Older files list only fingerprints. A method then expects the variants that its rows have, or
-    all variants of the run if it has no rows.
+    If it lists only fingerprints, a method expects the variants that its rows have, or all
+    variants of the run if it has no rows.
     """
-    if "wanted" in provenance:
-        return provenance["wanted"]
+    if stored.wanted is not None:
+        return stored.wanted
     all_variants = set().union(*variants_by_fingerprint.values()) or {None}
     return [
         (method, variant)
-        for method, fingerprint in provenance["fingerprints"].items()
+        for method, fingerprint in stored.fingerprints.items()
         for variant in sorted(variants_by_fingerprint.get(fingerprint) or all_variants, key=str)
     ]
 
 
-def _is_valid_provenance(metadata: Settings) -> bool:
+def _is_valid(stored: StoredSettings) -> bool:
     """Return whether a file's metadata names a dataset and a fingerprint for each method."""
-    config = metadata.get("config")
-    fingerprints = metadata.get("fingerprints")
     return (
-        isinstance(config, Mapping)
-        and isinstance(config.get("dataset"), Mapping)
-        and isinstance(fingerprints, Mapping)
-        and all(isinstance(fingerprint, str) for fingerprint in fingerprints.values())
-        and all(method in fingerprints for method, _ in metadata.get("wanted", ()))
+        isinstance(stored.dataset, Mapping)
+        and bool(stored.dataset)
+        and all(isinstance(fingerprint, str) for fingerprint in stored.fingerprints.values())
+        and all(method in stored.fingerprints for method, _ in stored.wanted or ())
     )
 
 
-def _infer_provenance(config: Settings, stored: Sequence[Settings]) -> Settings:
+def _infer_settings(config: Settings, stored_settings: Sequence[StoredSettings]) -> StoredSettings:
     """Pair settings with the fingerprints of matching files, or else with placeholders."""
     fingerprints = {
-        method: _find_fingerprint(method, config, stored) or f"{method}, not computed yet"
+        method: _find_fingerprint(method, config, stored_settings) or f"{method}, not computed yet"
         for method in list_method_names(config)
     }
-    return {"config": config, "fingerprints": fingerprints}
+    return StoredSettings(dataset=config["dataset"], fingerprints=fingerprints)
 
 
-def _find_fingerprint(method: str, config: Settings, stored: Sequence[Settings]) -> str | None:
+def _find_fingerprint(
+    method: str, config: Settings, stored_settings: Sequence[StoredSettings]
+) -> str | None:
     """Return a method's fingerprint from a file with the same settings, newest schema first."""
-    newest_first = sorted(stored, key=lambda entry: entry.get("schema_version", 0), reverse=True)
-    for provenance in newest_first:
-        stored_config = provenance["config"]
-        stored_method = stored_config.get("methods", {}).get(method)
+    wanted = _select_fingerprinted(config)
+    for stored in sorted(stored_settings, key=lambda x: x.schema_version, reverse=True):
         if (
-            method in provenance["fingerprints"]
-            and _are_compatible(stored_method, config.get("methods", {}).get(method))
-            and _are_compatible(_select_fingerprinted(stored_config), _select_fingerprinted(config))
+            method in stored.fingerprints
+            and _are_compatible(stored.methods.get(method), config.get("methods", {}).get(method))
+            and _are_compatible(_select_fingerprinted(stored.command_settings), wanted)
         ):
-            return provenance["fingerprints"][method]
+            return stored.fingerprints[method]
     return None
 
 
 def _select_fingerprinted(config: Settings) -> dict[str, Any]:
     """Return the settings, other than the methods, that fingerprints depend on."""
-    selected = {key: value for key, value in config.items() if key not in IGNORED_SETTINGS}
+    row_settings = select_row_settings(config).items()
+    selected = {key: x for key, x in row_settings if key not in SEPARATELY_COMPARED_SETTINGS}
     selected["dataset"] = get_dataset_fingerprint_settings(config["dataset"])
     selected["engine"] = {"precision": config.get("engine", {}).get("precision")}
     # Orders from another run are identified by their fingerprints, not by that run's location.

@@ -1,7 +1,7 @@
 """Read a result file completely, to detect damage and to count its rows."""
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...core.storage import RunDir, parts
+from ...core.storage.provenance import StoredSettings
 from ...errors import UsageError
 
 ROWS_PER_BATCH = 1024
@@ -23,14 +24,14 @@ class PartSurvey:
 
     Attributes:
         name: The name of the file.
-        provenances: The provenances that the file stores.
+        settings: The metadata that the file stores.
         row_counts: The number of rows for each fingerprint and variant.
         error_counts: The number of failed rows for each error message.
         read_error: The reason why the file is unreadable, or an empty string.
     """
 
     name: str
-    provenances: Sequence[Mapping[str, Any]] = ()
+    settings: Sequence[StoredSettings] = ()
     row_counts: Counter[RowKey] = field(default_factory=Counter)
     error_counts: Counter[str] = field(default_factory=Counter)
     read_error: str = ""
@@ -46,7 +47,7 @@ def survey_part(run: RunDir, path: str) -> PartSurvey:
     columns = ("fingerprint", variant_column, "status", "error")
     schema = pa.schema([run.kind.schema.field(name) for name in columns])
     try:
-        survey.provenances = run.read_part_provenances(path)
+        survey.settings = run.read_part_settings(path)
         batches = parts.iter_batches(
             run.fs, path, ROWS_PER_BATCH, detect_legacy_format=run.kind.detect_legacy_format
         )

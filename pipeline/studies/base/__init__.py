@@ -8,6 +8,8 @@ Modules:
     registry: Looks up a study by its name, and imports the study only when it is needed.
     options: The typed options with which stored rows are aggregated.
     summary: The result of aggregating the rows of one study.
+    description: What the rows of one fingerprint have measured.
+    differences: Decides whether two results are the same, and names the fields that differ.
     titles: Short, distinct titles for the methods of a run.
 
 Importing this package does not import PyTorch. Importing `work` does.

@@ -12,6 +12,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ...analysis.report import GroupName
+from ...core.storage.provenance import StoredSettings
+from .description import ResultDescription, describe_results
 
 GroupKey = Mapping[str, Any]
 """The label columns and the fingerprint of a group of rows."""
@@ -28,11 +30,6 @@ LABEL_HEADINGS = {
 """The label columns that a title may contain besides the method, with their headings in tables."""
 PREFIXED_LABELS = ("curve_masking", "order_model")
 """Labels that a title shows with their heading, because their value alone would be ambiguous."""
-PREFERRED_SETTINGS = ("players", "masking", "curve_masking", "judge", "model", "target")
-"""The settings that are tried first, after the method's settings, to distinguish equal titles."""
-SEPARATELY_RANKED_SETTINGS = (*PREFERRED_SETTINGS, "methods", "engine", "dataset")
-IGNORED_SETTINGS = ("names", "out", "cluster", "tracking", "published", "table")
-"""Settings that do not affect the values of a row."""
 HASH_PREFIX_LENGTH = 8
 MAX_VALUE_LENGTH = 32
 
@@ -48,18 +45,14 @@ _FlatSettings = Mapping[_SettingKey, str]
 
 
 def build_group_names(
-    keys: Sequence[GroupKey], provenance: Sequence[Mapping[str, Any]]
+    keys: Sequence[GroupKey], stored_settings: Sequence[StoredSettings]
 ) -> dict[str, GroupName]:
     """Give each group of rows a name that no other group of the run has.
 
-    The result is indexed by fingerprint, which may occur several times in `keys`. `provenance` is
-    the metadata of the run's Parquet files.
+    The result is indexed by fingerprint, which may occur several times in `keys`.
+    `stored_settings` is the metadata of the run's Parquet files.
     """
-    metadata_by_fingerprint = {
-        fingerprint: metadata
-        for metadata in provenance
-        for fingerprint in metadata.get("fingerprints", {}).values()
-    }
+    descriptions = describe_results(stored_settings, required=(x["fingerprint"] for x in keys))
     groups = list({key["fingerprint"]: key for key in keys}.values())
     # RISE inserts under one masking and deletes under another, so neither names its rows.
     maskings = {key["fingerprint"]: key.get("curve_masking") for key in groups}
@@ -72,8 +65,7 @@ def build_group_names(
         {**key, "curve_masking": None} if key["fingerprint"] in mixed else key for key in groups
     ]
     group_settings = [
-        _flatten_group_settings(key, metadata_by_fingerprint.get(key["fingerprint"], {}))
-        for key in groups
+        _flatten_group_settings(key, descriptions[key["fingerprint"]]) for key in groups
     ]
 
     varying_columns = find_varying_labels(keys)
@@ -180,30 +172,31 @@ def _find_distinguishing_settings(
     return suffixes
 
 
-def _flatten_group_settings(key: GroupKey, metadata: Mapping[str, Any]) -> _FlatSettings:
+def _flatten_group_settings(key: GroupKey, description: ResultDescription) -> _FlatSettings:
     """Return everything that may distinguish a group, with causes before their consequences.
 
     For example, `model.name` comes before the hash of the weights, which changes with the name.
     """
-    config = metadata.get("config", {})
-    fingerprints = metadata.get("fingerprints", {})
-    method = next(
-        (name for name, fingerprint in fingerprints.items() if fingerprint == key["fingerprint"]),
-        key["method"],
-    )
-    dataset = config.get("dataset", {})
-    excluded = (*SEPARATELY_RANKED_SETTINGS, *IGNORED_SETTINGS)
-    weights_hash = key.get("weights") or metadata.get("weights_hash") or ""
+    method, metric, model = description.method, description.metric, description.model
+    weights_hash = key.get("weights") or model.weights or ""
     nodes_by_priority = [
-        ("", config.get("methods", {}).get(method)),
-        *((name, config.get(name)) for name in PREFERRED_SETTINGS),
-        ("engine.precision", config.get("engine", {}).get("precision")),
-        ("engine.ranking", config.get("engine", {}).get("ranking") or "fp32"),
-        ("", {name: node for name, node in config.items() if name not in excluded}),
-        ("dataset", {name: dataset.get(name) for name in ("label", "exif", "window")}),
-        ("preprocessing", metadata.get("preprocessing")),
+        ("", method.component.settings),
+        ("players", method.players.settings),
+        ("masking", method.masking.settings),
+        ("curve_masking", metric.masking.settings),
+        ("judge", metric.component.settings),
+        ("model", description.stored.model),  # The name of a checkpoint says more than its hash.
+        ("target", description.quantity.target),
+        ("engine.precision", model.precision),
+        ("engine.ranking", model.ranking),
+        ("answer", description.quantity.answer.settings),
+        ("curve_points", metric.curve_points),
+        ("orders", method.orders),
+        ("", description.other_settings),
+        ("dataset", {"label": description.images.label, **description.input.decoding}),
+        ("preprocessing", description.input.preprocessing),
         ("weights", weights_hash[:HASH_PREFIX_LENGTH] or None),
-        ("schema_version", metadata.get("schema_version")),
+        ("schema_version", description.stored.schema_version or None),
         ("", key["fingerprint"][:HASH_PREFIX_LENGTH]),
     ]
     return {

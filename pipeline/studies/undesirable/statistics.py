@@ -79,7 +79,7 @@ def aggregate_mask_rows(run: RunDir, options: AggregationOptions) -> MaskAggrega
     indexed_keys = sorted(
         enumerate(keys), key=lambda pair: (str(pair[1]["dataset"]), str(pair[1]["model"]))
     )
-    names = build_group_names([key for _, key in indexed_keys], run.read_all_metadata())
+    names = build_group_names([key for _, key in indexed_keys], run.read_stored_settings())
     methods = [
         _MethodStatistics(
             key, rows.filter(pa.array(group_index_N == index)), names[key["fingerprint"]], options

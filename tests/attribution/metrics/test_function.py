@@ -117,4 +117,4 @@ def test_command_passes_masks_and_arguments_and_stores_the_direction(tmp_path, m
     run = RunDir("run", CURVES)
     assert status == 0 and run.read(["value"])["value"].to_pylist() == pytest.approx([50, 50])
     monkeypatch.setattr(functions, "_ADMITTED", {})  # A reader does not run the user's code.
-    assert list(read_metric_directions(run.read_all_metadata()).values()) == [{"outside": False}]
+    assert list(read_metric_directions(run.read_stored_settings()).values()) == [{"outside": False}]

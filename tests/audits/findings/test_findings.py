@@ -53,6 +53,7 @@ from pipeline.audits.findings.sampling import (
 )
 from pipeline.audits.findings.search import steps
 from pipeline.core.storage import RunDir
+from pipeline.core.storage.provenance import StoredSettings
 from pipeline.data import Sample
 from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine
@@ -390,7 +391,7 @@ def test_export_maps_regions_to_the_coordinates_of_the_original_image(
         data = {"_target_": "pipeline.data.shards.Shards", "shards": f"{tmp_path}/photos.tar"}
     entry = make_provenance("f", dataset=data | {"name": "toy"})
     entry["preprocessing"] = PREPROCESSING | {"input_size": [3, SIZE, SIZE]}
-    reader = RunImageReader("f", {"f": entry}, ())
+    reader = RunImageReader("f", {"f": StoredSettings.parse(entry)}, ())
     ((index, _),) = reader.data.select_samples()
     member = {"shard": index.shard, "key": index.keys[0].as_py()}
     (result,) = attach_images(select_findings(mark), census, NO_ROWS)

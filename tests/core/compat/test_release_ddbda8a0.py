@@ -123,7 +123,10 @@ def test_only_the_maps_of_orders_are_scored_again_and_no_method_runs(monkeypatch
     assert len(new_fingerprints - fingerprints) == 5 and new_seconds == seconds
     capsys.readouterr()
     assert run_job_inline("compare", "out=table", "against=released", "gallery=0") == 0
-    assert "scored moxi_fast, random_0 by the heatmaps of version 0.3" in capsys.readouterr().out
+    printed = capsys.readouterr().out
+    assert "rows of moxi_fast and random_0 measure different things" in printed
+    assert "the set of heatmap rules is the current one in " in printed
+    assert "but that of version 0.3 in " in printed
 
 
 def test_a_table_says_which_values_still_follow_the_released_maps(capsys):

@@ -12,7 +12,7 @@ def test_fingerprint_resolves_to_the_last_provenance_that_lists_it(tmp_path):
     notes = [settings["note"] for settings in run.list_settings()]
     assert sorted(notes) == ["a", "b", "c"]
     notes.remove("c")
-    assert [stored["config"]["note"] for stored in run.select_provenance(["f", "x"])] == notes
-    assert set(run.index_provenance()) == {"f", "g"}
+    assert [x.command_settings["note"] for x in run.read_stored_settings(["f", "x"])] == notes
+    assert set(run.index_stored_settings()) == {"f", "g"}
     assert run.read_settings("f")["note"] == notes[-1]
     assert run.read_settings("g")["note"] == "c"

@@ -16,6 +16,7 @@ from PIL import Image
 from pipeline.analysis.projection import compute_input_coordinates, project_to_original
 from pipeline.analysis.report.image_reader import RunImageReader
 from pipeline.core.storage import RunDir, Storage
+from pipeline.core.storage.provenance import StoredSettings
 from pipeline.core.system.file_names import escape_name, key_to_path, shard_to_name
 from pipeline.curves.export import export
 from pipeline.curves.export import maps as exported
@@ -294,7 +295,8 @@ def test_zarr_maps_keep_their_slots_when_the_export_grows(run, dataset, monkeypa
 def test_overlay_blends_the_image_with_a_smoothed_heatmap(run, dataset):
     result = export(run.out, "overlay", "png", only=["moxi"])
     assert (result.maps, result.failed) == (5, 1)
-    reader = RunImageReader("m", {"m": make_provenance("m", "moxi", dataset=dataset)}, ())
+    stored = StoredSettings.parse(make_provenance("m", "moxi", dataset=dataset))
+    reader = RunImageReader("m", {"m": stored}, ())
     reader.read("s.tar", "b/1")
     with Image.open(f"{result.to}/moxi/s/b/1.png") as image:
         assert image.mode == "RGB"

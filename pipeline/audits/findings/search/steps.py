@@ -177,7 +177,9 @@ class Search:
         dataset = self.evidence["dataset"][0].as_py() if self.images else None
         self._all_shuffled = shuffle_images(self.images, dataset)
         run, plugins = self.runner.run, self.runner.settings.get("plugins", ())
-        self.reader = RunImageReader(self.manifest["evidence"], run.index_provenance(), plugins)
+        self.reader = RunImageReader(
+            self.manifest["evidence"], run.index_stored_settings(), plugins
+        )
         total = resolve_budget(
             self.options.budget,
             self._previous if self.is_repeated else create_manifest(),

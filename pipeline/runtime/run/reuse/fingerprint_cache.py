@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Any
 
 from ....core.components.options import Settings, read_options
+from ....core.components.run_settings import select_row_settings
 from ....core.storage import Storage
 from ....core.system.reference_location import get_reference_location
 from ....core.system.training_files import read_options_beside
@@ -37,11 +38,8 @@ logger = logging.getLogger(__name__)
 CACHE_FILE = "finished.json"
 MAX_CACHE_ENTRIES = 100
 """The number of most recent entries that a run directory keeps."""
-IGNORED_SETTINGS = (
-    *("out", "cluster", "lock", "tracking"),
-    *("label_check", "max_failed", "retry", "until"),
-)
-"""The settings that no row depends on."""
+CHECKED_SETTINGS = ("published", "table")
+"""These settings affect no row, but only a run that builds its work checks them."""
 UNCACHEABLE_SETTINGS = ("plugins", "orders", "sweep")
 CACHEABLE_MODELS = (
     "pipeline.models.timm.TimmModel",
@@ -74,7 +72,7 @@ def compute_cache_key(study: str, settings: Settings) -> str | None:
     named = read_options(_Inputs, settings)
     if any(map(settings.get, UNCACHEABLE_SETTINGS)) or not _is_cacheable(named):
         return None
-    row_settings = {name: value for name, value in settings.items() if name not in IGNORED_SETTINGS}
+    row_settings = select_row_settings(settings, keep=CHECKED_SETTINGS)
     class_names = None if named.dataset.get("class_names") else build_dataset(settings).names()
     inputs = [
         study,

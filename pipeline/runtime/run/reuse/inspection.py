@@ -6,18 +6,17 @@ from dataclasses import dataclass
 from functools import partial
 
 from ....core.compat.old_settings import upgrade_settings
-from ....core.components.options import read_options
 from ....core.storage import RunDir
+from ....core.storage.provenance import StoredSettings
 from ....errors import UsageError
 from ....studies.base import registry
 from ....studies.base.work import Work
-from ..settings import ModelOptions, RunOptions
+from ..settings import RunOptions
 from ..user_code.examination_sites import Sites
 from ..user_code.examiner import Examiner
 from ..user_code.versions import UserCode
 from . import steps
 from .staleness import compare_with_samples
-from .stored_state import RowSource
 from .worklist import ShardSelection
 
 MODEL_SOURCE_SETTINGS = ("_target_", "name", "weights", "prototypes", "match")
@@ -79,13 +78,15 @@ class Inspector:
             f"methods.{method}",
         )
 
-    def _rebuild_fingerprints(self, source: RowSource, shares_orders: bool) -> Mapping[str, str]:
+    def _rebuild_fingerprints(
+        self, source: StoredSettings, shares_orders: bool
+    ) -> Mapping[str, str]:
         """Return the fingerprint that each method in some stored settings would get today.
 
         The result is empty for another model, and for settings that are invalid today.
         """
-        config, model = source.config or {}, self.work.model
-        stored = upgrade_settings(read_options(ModelOptions, config).model or {})
+        config, model = source.command_settings, self.work.model
+        stored = upgrade_settings(source.model)
         current = upgrade_settings(self.options.model)
         is_same = all(stored.get(name) == current.get(name) for name in MODEL_SOURCE_SETTINGS)
         if not (is_same or shares_orders) or source.weights_hash != model.weights_hash:

@@ -13,6 +13,7 @@ from math import lcm
 from typing import Any, NamedTuple
 
 from ....core.storage import RunDir, ScopeEntry
+from ....core.storage.provenance import StoredSettings
 from ....core.storage.scope import GAPS_FILE
 from ....core.system.counts import join_words
 from ....core.system.retry import call_with_retries
@@ -70,23 +71,23 @@ def describe_paths(dataset: Mapping[str, Any]) -> str:
     return json.dumps([dataset.get(name) for name in PATH_SETTINGS])
 
 
-def build_request(provenance: Mapping[str, Any], method: str, objective: str) -> Request:
+def build_request(stored: StoredSettings, method: str, objective: str) -> Request:
     """Return the request behind some rows, without its images."""
-    dataset = provenance["config"].get("dataset", {})
+    dataset = stored.dataset
     place = describe_selection(dataset), dataset.get("slice") or WHOLE, describe_paths(dataset)
-    return Request(provenance["fingerprints"][method], objective, method, *place)
+    return Request(stored.fingerprints[method], objective, method, *place)
 
 
 def iter_requests(entries: Sequence[ScopeEntry]) -> Iterator[Request]:
     """Yield the requests of a command. Most of them share one set of images."""
     images: dict[tuple[str, int], Images] = {}
     for entry in entries:
-        name = entry.provenance["config"]["dataset"]["name"]
+        name = entry.settings.dataset["name"]
         if (shared := (name, id(entry.keys_by_shard))) not in images:
             shards = entry.keys_by_shard.items()
             images[shared] = frozenset((name, x, y) for x, keys in shards for y in keys.to_pylist())
-        for method, objective in entry.provenance["wanted"]:
-            yield build_request(entry.provenance, method, objective)._replace(images=images[shared])
+        for method, objective in entry.settings.wanted or ():
+            yield build_request(entry.settings, method, objective)._replace(images=images[shared])
 
 
 def load_requests(run: RunDir) -> list[Request]:
@@ -114,7 +115,7 @@ def record_completed_run(run: RunDir, entries: Sequence[ScopeEntry]) -> None:
     record = run.read_optional_json(GAPS_FILE, dict)
     if not record.get("gaps") or record["study"] != run.kind.stored_name:
         return
-    stored = {x for own in run.read_all_metadata() for x in own.get("fingerprints", {}).values()}
+    stored = run.index_stored_settings()
     requests = [x for x in load_requests(run) if x.fingerprint in stored]
     for done in iter_requests(entries):
         is_joined = any(x.result == done.result for x in requests)

@@ -204,7 +204,7 @@ def drop_superseded_rows(plan: Plan, stored: StoredState, evidence: Evidence) ->
     """
     planned = {result.fingerprint for result in plan.results}
     others = {group.fingerprint for group in stored.groups} - planned
-    sources = [x for x in stored.sources if x.config and others & {*x.fingerprints.values()}]
+    sources = [x for x in stored.sources if x.dataset and others & {*x.fingerprints.values()}]
     if unknown := [source for source in sources if source.key not in evidence.fingerprints]:
         orders = {result.order_fingerprint for result in plan.results}
         sharing = {x.fingerprint for x in stored.groups if x.order_fingerprint in orders}

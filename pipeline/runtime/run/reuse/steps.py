@@ -5,9 +5,9 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from ....core.storage.incomplete import RequiredColumn
+from ....core.storage.provenance import StoredSettings
 from ....core.storage.versions import RowVersion
 from .staleness import SampleComparison
-from .stored_state import RowSource
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -136,7 +136,7 @@ class AskFingerprints(Step):
             data set, even if these files have moved.
     """
 
-    source: RowSource
+    source: StoredSettings
     shares_orders: bool = False
 
 

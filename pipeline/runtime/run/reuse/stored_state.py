@@ -1,18 +1,17 @@
 """Read what a run directory holds, as the plain values that `reconcile` compares with a plan."""
 
-import json
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import compress
+from itertools import chain, compress
 from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ....core.components.options import Settings, read_options
 from ....core.components.user_code.functions import CODE_FOLDER
 from ....core.storage import CommittedIndex, RunDir
+from ....core.storage.provenance import StoredSettings, keep_distinct_settings
 from ....core.storage.versions import RowVersion, VersionRecord
 from ..plan import SMOOTHED_COLUMN, Plan
 from .stamps import ShardStamps
@@ -31,17 +30,6 @@ class RowGroup(NamedTuple):
     dataset: str | None = None
     status: str | None = "ok"
     empty_columns: frozenset[str] = frozenset()
-
-
-@dataclass(frozen=True)
-class RowSource:
-    """The metadata that some Parquet files share. `key` is its whole text."""
-
-    key: str
-    config: Settings | None = None
-    weights_hash: str = ""
-    fingerprints: Mapping[str, str] = field(default_factory=dict)
-    whole_fingerprints: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -63,7 +51,7 @@ class StoredState:
 
     out: str = ""
     groups: Mapping[RowGroup, int] = field(default_factory=dict)
-    sources: Collection[RowSource] = ()
+    sources: Collection[StoredSettings] = ()
     missing: Collection[str] = ()
     shards: Mapping[str, bool] = field(default_factory=dict)
     verified: Mapping[tuple[str, str], str] = field(default_factory=dict)
@@ -84,19 +72,16 @@ class StateReader:
     def __init__(self, run: RunDir):
         self.run = run
         self._groups: dict[tuple[str, ...], dict[str, Counter[RowGroup]]] = {}
-        self._sources: dict[str, list[RowSource]] = {}
         self._index: tuple[object, CommittedIndex] | None = None
 
     def read(self, plan: Plan) -> StoredState:
         """Return the state of the rows, without comparing them with any samples."""
         names = self.run.list_parts()
-        new_names = [name for name in names if name not in self._sources]
-        sources = self.run.map_part_paths(self._read_sources, new_names)
-        self._sources.update(zip(new_names, sources, strict=True))
+        sources = self.run.map_part_paths(self.run.read_part_settings, names)
         state = StoredState(
             out=self.run.out,
             groups=self._count_groups(plan, names),
-            sources=list({x.key: x for name in names for x in self._sources[name]}.values()),
+            sources=keep_distinct_settings(chain.from_iterable(sources)),
         )
         if any(result.uses_gradients for result in plan.results):
             orders = self.run.read_optional_json(PATCHED_ORDERS_FILE, list)
@@ -156,12 +141,6 @@ class StateReader:
         if self._index is None or self._index[0] != arguments:
             self._index = arguments, CommittedIndex.read(self.run, *arguments)
         return self._index[1]
-
-    def _read_sources(self, path: str) -> list[RowSource]:
-        return [
-            read_options(RowSource, metadata | {"key": json.dumps(metadata, sort_keys=True)})
-            for metadata in self.run.read_part_provenances(path)
-        ]
 
     def _count_groups(self, plan: Plan, names: Sequence[str]) -> Counter[RowGroup]:
         watched = (plan.required.name,) if plan.required else ()

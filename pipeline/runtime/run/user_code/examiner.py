@@ -115,7 +115,7 @@ class Examiner:
                 error = subject.measure_difference(
                     image, trial.threads, actual, expected, is_row=True
                 )
-                versions = self._run.read_provenance(fingerprint).get("versions", {})
+                versions = self._run.index_stored_settings()[fingerprint].versions
                 if error and versions.get("torch") != trial.environment["torch"]:
                     self.calls.warn_of_difference(subject, error)
                     return True

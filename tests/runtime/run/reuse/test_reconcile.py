@@ -6,12 +6,13 @@ from dataclasses import replace
 import pytest
 
 from pipeline.core.components.user_code.versions import CodeVersion
+from pipeline.core.storage.provenance import StoredSettings
 from pipeline.core.storage.versions import RowVersion
 from pipeline.runtime.run.plan import Plan, PlannedResult, PlannedSubwork, PlannedTrial
 from pipeline.runtime.run.reuse import steps
 from pipeline.runtime.run.reuse.reconcile import reconcile
 from pipeline.runtime.run.reuse.steps import Evidence
-from pipeline.runtime.run.reuse.stored_state import RowGroup, RowSource, StoredState
+from pipeline.runtime.run.reuse.stored_state import RowGroup, StoredState
 
 RESULT = PlannedResult(method="ours", fingerprint="f", order_fingerprint="o")
 OWN = RowGroup("f", "s", "o", "toy")
@@ -111,7 +112,7 @@ def test_rows_without_a_trial_are_kept_only_if_the_code_reproduces_them():
 
 
 def test_rows_of_an_earlier_release_are_superseded_only_after_a_finished_run():
-    source = RowSource("key", {"model": {}}, fingerprints={"ours": "g"})
+    source = StoredSettings(dataset={"name": "toy"}, fingerprints={"ours": "g"})
     state = make_state(OWN, OTHER_METRIC, sources=[source])
     assert decide(make_plan(), state, "after_run") == [steps.AskFingerprints(source, True)]
     for moment, today, expected in [
@@ -119,12 +120,15 @@ def test_rows_of_an_earlier_release_are_superseded_only_after_a_finished_run():
         ("after_run", "g", []),
         ("after_stop", "f", []),
     ]:
-        assert decide(make_plan(), state, moment, fingerprints={"key": {"ours": today}}) == expected
+        assert (
+            decide(make_plan(), state, moment, fingerprints={source.key: {"ours": today}})
+            == expected
+        )
 
 
 @pytest.mark.parametrize("is_covered", [False, True])
 def test_estimates_are_dropped_only_if_every_image_has_its_whole_curve(is_covered):
-    state = make_state(OWN, OTHER_METRIC, sources=[RowSource("", whole_fingerprints={"g": "f"})])
+    state = make_state(OWN, OTHER_METRIC, sources=[StoredSettings(whole_fingerprints={"g": "f"})])
     assert decide(make_plan(), state, "after_command") == [steps.AskCoverage("g", "f")]
     dropped = decide(make_plan(), state, "after_command", is_covered={"g": is_covered})
     assert dropped == [steps.Drop({"g"})] * is_covered

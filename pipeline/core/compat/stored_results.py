@@ -1,0 +1,21 @@
+"""Complete the metadata that earlier releases have stored with their rows.
+
+`StoredSettings.parse` calls this once for each file, so its readers need not know any release. A
+value that cannot be derived stays None, which means that it is unknown.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+HEATMAP_RULES = {"released": "that of version 0.3", "revised": "the current one"}
+"""The words for each stored value of `player_maps`."""
+
+
+def upgrade_metadata(metadata: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the entries of a file's metadata as if today's release had written them."""
+    upgraded = dict(metadata)
+    # Before 0.4, the rules of 0.3 scored every method.
+    upgraded.setdefault("player_maps", dict.fromkeys(metadata["fingerprints"], "released"))
+    # The first releases stored no names, whereas None stands for those of the data set.
+    upgraded["knows_class_names"] = "class_names" in metadata
+    return upgraded
