@@ -9,9 +9,8 @@ import os
 from itertools import count
 from pathlib import Path
 
-from ..core.storage import Storage
+from ..core.compat.old_datasets import read_image_roots
 from ..core.system.csv_text import parse_csv
-from ..runtime.verification.expectations import read_recorded_settings
 
 FIRST_NAME = "images"
 LIST_NAME = "images.csv"
@@ -55,13 +54,8 @@ def _has_image_root(folder: Path, image_root: str) -> bool:
     """Return whether a folder's list refers to these images, which may have been moved."""
     if (folder / ROOT_FILE).exists():
         roots = [os.fsdecode((folder / ROOT_FILE).read_bytes())]
-    else:  # Earlier releases recorded it only in the settings.
-        run = Storage(str(folder.parent.parent))
-        datasets = [settings["dataset"] for settings in read_recorded_settings(run)]
-        own = (
-            entry for entry in datasets if Path(str(entry.get("path"))).parent.name == folder.name
-        )
-        roots = [entry["image_root"] for entry in own if entry.get("image_root")]
+    else:
+        roots = read_image_roots(folder)
     return image_root in roots or any(
         not os.path.isdir(root) and Path(root).name == Path(image_root).name for root in roots
     )

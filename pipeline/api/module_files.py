@@ -9,26 +9,24 @@ from typing import NamedTuple
 import torch
 from torch import Tensor, nn
 
+from ..core.compat.old_modules import keeps_rows_without_code
 from ..core.components import compute_fingerprint
-from ..core.system.files import write_atomically
 from ..core.system.torch_state import seed_host_generator
 from ..errors import UsageError
 from ..models import OutputKind
 from ..models.layers import get_module_device, get_module_dtype, make_example_image
-from ..models.loading import hash_weights, list_hooks
+from ..models.loading import hash_weights
 from ..models.outputs import expand_binary_logit
 from ..models.pickled_network import IMAGENET_ATTRIBUTE, copy_module, name_module, save_module
 from ..models.saved_program import PROGRAM_PLUGIN
 from ..models.timm import TimmModel, create_network
 from ..studies.base.work.reference import compute_outputs
 from .borrowing import borrow_module
-from .module_identity import describe_layers, has_own_code, has_patched_classes, is_modified
+from .module_identity import describe_layers, has_own_code, is_modified
 from .modules import get_module_class_names
 
 N_COMPARED_OUTPUTS = 8
 SAVED_MODULE_ARGUMENT = f"plugins=[{PROGRAM_PLUGIN}]"
-CODE_SUFFIX = ".code"
-"""The suffix of the file that records the code of a module that an earlier release has saved."""
 TRAINING_ATTRIBUTES = ("drop_rate", "grad_checkpointing")
 
 
@@ -107,7 +105,7 @@ def save_for_workers(
         outputs = _format_outputs(adapted, example_1CHW)
         name = name_module(copy, class_names, outputs)
         code = compute_fingerprint([name, _describe_lasting_state(module, adapted, example_1CHW)])
-    if _continues_earlier_release(module, directory / f"{name}.pickle", code):
+    if keeps_rows_without_code(module, directory / f"{name}.pickle", code):
         code = ""
     file = save_module(copy, directory, class_names, outputs, code)
     variant = f"+{code[:4]}" if code and is_modified(module) else ""
@@ -151,24 +149,3 @@ def _describe_lasting_state(
         compute_outputs(adapted, x_1CHW)
         descriptions.append(describe_layers(module))
     return sorted(descriptions[0] & descriptions[1])
-
-
-def _continues_earlier_release(module: nn.Module, file: Path, code: str) -> bool:
-    """Return whether a module keeps the rows that were stored for it without a hash of its code.
-
-    The file's name shows equal weights and outputs. The first such module gets the rows, unless
-    they may be another network's: patched classes were lost, backward hooks went unnoticed, and all
-    variants of a network of timm shared their rows.
-    """
-    if not file.exists():
-        return False
-    record = file.with_suffix(CODE_SUFFIX)
-    if not record.exists():
-        hooks = (place for layer in module.modules() for place in list_hooks(layer))
-        if has_patched_classes(module) or any("backward" in place for place in hooks):
-            return False
-        has_variants = sum("-" not in other.stem for other in file.parent.glob("*.pickle")) > 1
-        if has_variants and hasattr(module, "pretrained_cfg") and is_modified(module):
-            return False
-        write_atomically(str(record), code.encode())
-    return record.read_text("utf8") == code

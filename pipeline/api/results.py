@@ -13,6 +13,7 @@ from ..attribution.methods import Attribution
 from ..attribution.methods.gain_map import compute_gain_map
 from ..attribution.methods.interaction import StepGains
 from ..attribution.methods.pairs.details import PairDetails
+from ..core.compat.old_members import serve_old_members
 from ..curves.report.pair_links import describe_pairs, draw_links
 from ..errors import UsageError
 from ..inference.game import OBJECTIVES, Objective
@@ -31,6 +32,7 @@ MAX_DESCRIBED_IMAGES = 3
 """The number of images that `repr` and `show` describe in words."""
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True, repr=False)
 class Explained:
     """The explanations of B images, as `explain` and `judge` return them.
@@ -162,8 +164,6 @@ class Explained:
             curve = self.curve[i]
             outcome = f"{curve.measure} {curve.value:.4g}"
         return f"{self._describe_target(i)}: {outcome}"
-
-    answer = describe  # The name in earlier releases.
 
     def maps(self, kind: Literal["gain", "rank", "assigned"]) -> np.ndarray:
         """Build heatmaps from the order of the players instead of the method's scores.

@@ -34,14 +34,13 @@ from ..attribution.metrics.masks import MaskReader
 from ..attribution.metrics.measures import get_own_measures
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.traits import explain_inapplicable
-from ..core.compat.corrections import record_corrections
+from ..core.compat.corrections import has_interpreted_boxes, record_corrections
 from ..core.components.metric_settings import UNNAMED, format_metric_key
 from ..core.components.options import Settings
 from ..core.components.plugin_errors import is_plugin
 from ..core.components.user_code import UserFunction
 from ..core.storage import RowKind
 from ..data import Sample, SampleRef
-from ..data.annotations.frames import has_interpreted_boxes
 from ..data.content import (
     ANSWER_BOXES_INPUT,
     METRIC_BOXES_INPUT,

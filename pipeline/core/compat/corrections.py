@@ -1,12 +1,16 @@
 """Set the fingerprints of corrected rows apart from those that earlier releases got wrong.
 
 Increasing a component's `version` would replace all its rows. A correction that concerns only some
-methods or models adds an entry to their fingerprints instead, so that right rows are not computed
-again. The entries must never change.
+methods or models adds an entry to their fingerprints instead, and one that concerns some images
+adds an input to their `content`. Right rows are thus not computed again. The entries must never
+change.
 """
 
+import json
 from collections.abc import Mapping, Sequence
 from typing import Any
+
+import numpy as np
 
 from ...attribution.methods import Method
 from ...attribution.methods.user_calls import describe_single_logit
@@ -14,6 +18,8 @@ from ...attribution.metrics import Metric
 from ...attribution.metrics.full_heatmaps import needs_full_heatmap
 from ...attribution.metrics.function import FunctionMetric
 from ...attribution.metrics.protocol import MetricTraits
+from ...data import Sample
+from ...data.annotations.frames import are_fractions
 from ...inference.game.outputs import THRESHOLD_RULE
 from ...models import Model
 from .player_maps import ReleasedMapMetric, name_player_map
@@ -39,6 +45,23 @@ def record_corrections(
 def describe_heatmap_reading(metric: Any, method: Any, input_hw: Sequence[int]) -> dict[str, str]:
     """Return an entry if the metric used to score the stored copy in place of the full heatmap."""
     return {"heatmap": "full"} if needs_full_heatmap(metric, method, input_hw) else {}
+
+
+def has_interpreted_boxes(sample: Sample, field: str) -> bool:
+    """Check whether a sample's boxes are more than pixels of its image without classes.
+
+    Earlier releases read all boxes in that plain way, so only their rows of other boxes are wrong.
+
+    Returns:
+        True for boxes in fractions, with classes or with a frame. False without valid boxes.
+    """
+    try:
+        record = json.loads(sample.members["json"])
+        numbers = np.array(record[field], dtype=float)
+        is_described = field == "boxes" and (record.get("box_frame") or record.get("box_classes"))
+        return bool(is_described) or are_fractions(numbers)
+    except (KeyError, TypeError, ValueError, AttributeError, RecursionError):
+        return False
 
 
 def _describe_model_outputs(metric: Metric, model: Model) -> Mapping[str, str]:

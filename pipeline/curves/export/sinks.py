@@ -4,14 +4,16 @@ import io
 import threading
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import numpy as np
 from PIL import Image
 
 from ...analysis.report.image_reader import GalleryRow
+from ...core.compat.old_files import find_escaped_map
 from ...core.storage import Storage
-from ...core.system.file_names import escape_name, key_to_path, shard_to_name
+from ...core.system.file_names import key_to_path, shard_to_name
 from ...errors import UsageError
 from .index import OTHER_DESTINATION_HINT, IndexEntry, MapIndex
 from .write_errors import wrap_write_errors, write_file
@@ -35,14 +37,12 @@ class FileSink:
     def choose_path(self, row: GalleryRow, index: MapIndex) -> str:
         """Return the path of a row's map, relative to the destination.
 
-        If an earlier release has written the map under a fully escaped key, that path is kept.
-        `index` must be opened at the row's shard.
+        A map that was exported keeps its path. `index` must be opened at the row's shard.
         """
         directory = f"{row['folder']}/{shard_to_name(row['shard'])}"
-        legacy_path = f"{directory}/{escape_name(row['key'])}.{self._extension}"
-        if index.get_entry(legacy_path, row["key"]):
-            return legacy_path
-        return f"{directory}/{key_to_path(row['key'])}.{self._extension}"
+        is_exported = partial(index.get_entry, key=row["key"])
+        existing = find_escaped_map(directory, row["key"], self._extension, is_exported)
+        return existing or f"{directory}/{key_to_path(row['key'])}.{self._extension}"
 
     def put(self, entry: IndexEntry, values: np.ndarray) -> list[IndexEntry]:
         """Write one map, and return its entry with the size of the file."""

@@ -1,6 +1,5 @@
 """Fit boxes to the image that was read, which may be resized or rotated since it was annotated."""
 
-import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -37,7 +36,7 @@ def fit_boxes_to_image(
     """
     corners_N22 = np.array(boxes, dtype=float).reshape(-1, 2, 2)
     if frame is None:
-        if not _are_fractions(corners_N22):
+        if not are_fractions(corners_N22):
             return [list(box) for box in boxes]
         frame = {"units": "fractions"}
     orientation = _read_orientation(sample)
@@ -64,24 +63,7 @@ def fit_boxes_to_image(
     )
 
 
-def has_interpreted_boxes(sample: Sample, field: str) -> bool:
-    """Check whether a sample's boxes are more than pixels of its image without classes.
-
-    Earlier releases read all boxes in that plain way, so only their rows of other boxes are wrong.
-
-    Returns:
-        True for boxes in fractions, with classes or with a frame. False without valid boxes.
-    """
-    try:
-        record = json.loads(sample.members["json"])
-        numbers = np.array(record[field], dtype=float)
-        is_described = field == "boxes" and (record.get("box_frame") or record.get("box_classes"))
-        return bool(is_described) or _are_fractions(numbers)
-    except (KeyError, TypeError, ValueError, AttributeError, RecursionError):
-        return False
-
-
-def _are_fractions(numbers: np.ndarray) -> bool:
+def are_fractions(numbers: np.ndarray) -> bool:
     """Return whether no coordinate exceeds 1."""
     return bool(np.abs(numbers).max() <= 1)
 

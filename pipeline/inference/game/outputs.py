@@ -8,6 +8,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from ...core.compat.old_members import serve_old_members
 from ...errors import UsageError
 
 Read = Literal["log_odds", "probability", "logit"]
@@ -16,6 +17,7 @@ THRESHOLD_RULE = {"predicted": "above the threshold"}
 """It sets fingerprints apart from those of releases that took a multi-label model's top output."""
 
 
+@serve_old_members
 @dataclass(frozen=True, slots=True)
 class Outputs:
     """The model's outputs for C coalitions and T classes. All values are on the CPU.
@@ -73,8 +75,6 @@ class Outputs:
         columns = [logits_CT, log_odds_CT, prediction_C[:, None], last_column_C[:, None]]
         read_CR = torch.cat(columns, 1).numpy()
         return cls(classes, read_CR, n_classes, features_CD, entropy_C is not None)
-
-    of = from_tensors  # Plugins of earlier releases use this name.
 
     @classmethod
     def cat(cls, parts: Sequence["Outputs"]) -> "Outputs":

@@ -28,7 +28,7 @@ def test_every_old_member_resolves_to_the_current_member(path):
     for old_name, new_name in OLD_MEMBERS[path].items():
         assert old_name in vars(cls), "The class needs the decorator serve_old_members."
         if hasattr(cls, new_name):
-            assert getattr(cls, old_name) is getattr(cls, new_name)
+            assert getattr(cls, old_name) == getattr(cls, new_name)  # Class methods are bound anew.
         else:
             is_field = new_name in getattr(cls, "__dataclass_fields__", ())  # It may be inherited.
             pattern = rf"self\.{new_name} =| {new_name}: "

@@ -14,6 +14,7 @@ import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from ....core.compat.old_files import is_same_stamp, read_shared_stamps
 from ....core.storage import RunDir
 from ....core.storage.outdated import SCOPE_FOLDER
 from ....core.system.retry import call_with_retries
@@ -42,8 +43,8 @@ class ShardStamps:
         self._saved = run.read_optional_json(self._file_name, dict)
         self._saved_at = time.monotonic()
         self._stamps: dict[str, str | int] = dict(self._saved)
-        if not self._saved and not is_curves:  # Earlier releases had one file for all kinds.
-            self._stamps = run.read_optional_json(STAMPS_FILE, dict)
+        if not self._saved and not is_curves:
+            self._stamps = read_shared_stamps(run)
         self._row_file_name = f"{SCOPE_FOLDER}/stamps-{run.kind.folder}.json"
         self._saved_row_stamps: dict[str, str] = run.read_optional_json(self._row_file_name, dict)
         self._row_stamps = dict(self._saved_row_stamps)
@@ -85,8 +86,8 @@ class ShardStamps:
         """Look up the row stamp for which some rows are known to be valid.
 
         Returns:
-            The stamp. It is None for the rows of an earlier release, and empty if the shard has
-            changed since the rows were last compared with it.
+            The stamp. It is None if none was recorded, and empty if the shard has changed
+            since the rows were last compared with it.
         """
         return self._row_stamps.get(f"{fingerprint} {shard}")
 
@@ -119,11 +120,7 @@ class ShardStamps:
             no stamps.
         """
         recorded = self._stamps.get(index.shard, "")
-        if "" in (recorded, index.stamp):
-            return False
-        if isinstance(recorded, int):  # Earlier releases recorded only the size of the file.
-            return index.stamp.partition("-")[0] != str(recorded)
-        return recorded != index.stamp
+        return "" not in (recorded, index.stamp) and not is_same_stamp(recorded, index.stamp)
 
     def differs_from(self, other: "ShardStamps") -> bool:
         """Check whether two kinds of rows were last compared with different versions of a shard."""
