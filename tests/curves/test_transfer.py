@@ -20,7 +20,7 @@ from pipeline.curves.stored_orders import resolve_stored_orders
 from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine
 from pipeline.inference.players.patch_grid import PatchGrid
-from pipeline.runtime.run.workers.image_pipeline import ImagePipeline
+from pipeline.runtime.run.workers.image_pipeline import EngineThread, ImagePipeline
 from pipeline.runtime.verification import verify_run
 from pipeline.studies.base import build_work
 from pipeline.studies.base.work import build_provenance
@@ -84,7 +84,7 @@ def run_inline(settings: dict, retry: bool = False) -> tuple[RunDir, int, int]:
         images_in_engine=2,
         threads=1,
         deadline_s=60,
-        on_fatal_error=pytest.fail,
+        engine_thread=EngineThread(pytest.fail),
     )
     image_pipeline.add_leases(worklist.build_leases(worklist.take_spans()))
     n_remaining, deadline = worklist.counts.missing_images, time.monotonic() + 60

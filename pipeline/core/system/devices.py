@@ -15,6 +15,8 @@ OUT_OF_MEMORY_PHRASES = (
     "out of memory",  # CUDA, HIP, MPS and XPU
     "alloc_failed",  # cuBLAS, cuDNN, cuFFT and cuSOLVER allocate outside PyTorch's cache.
     "allocation_failed",  # cuDNN 9
+    # On a MIG slice, PyTorch's allocator fails while it asks NVML for the details of its message.
+    "nvml_success == r internal assert failed",
     "out_of_device_memory",  # Intel's runtime
     "invalid buffer size",  # A single tensor exceeds the limit of MPS.
     "can't allocate memory",  # The host

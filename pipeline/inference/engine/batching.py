@@ -21,7 +21,7 @@ import torch
 from ...core.counters import Counters
 from ...core.system.devices import is_out_of_memory, release_cached_memory
 from ...models import Model
-from .budget import TokenBudget
+from .budget import TokenBudget, get_size_step
 from .device import measure_elapsed_seconds, record_timestamp
 from .flops import TotalFlopCounter
 from .memory import keep_freed_memory
@@ -276,13 +276,14 @@ class Engine:
 
     def _launch_batch(self, key: PoolKey) -> None:
         """Cut a batch from a pool and start it on the device."""
-        is_sequential = getattr(key[0].program, "is_sequential", False)
-        entries = self._pools[key].take(1 if is_sequential else key[0].budget.tokens)
-        self._current_key = key
-        if not self._pools[key].entries:
+        pool = self._pools[key]
+        max_tokens = 1 if getattr(key[0].program, "is_sequential", False) else key[0].budget.tokens
+        exceeds_batch = pool.tokens > max_tokens
+        entries = pool.take(self._round_batch_tokens(key, min(pool.tokens, max_tokens)))
+        # An image that keeps refilling this pool with single rows must not keep the turn.
+        self._current_key = key if exceeds_batch and pool.entries else None
+        if not pool.entries:
             del self._pools[key]
-            # An image that keeps refilling this pool with single rows must not keep the turn.
-            self._current_key = None
         pieces = [entry.get_rows() for entry in entries]
         start = record_timestamp(self.model.device)
         forwards_before = self.counters.forwards
@@ -294,6 +295,17 @@ class Engine:
         end = record_timestamp(self.model.device)
         forwards = self.counters.forwards - forwards_before
         self._launched.append(_Batch(key, entries, pieces, outputs, start, end, forwards))
+
+    def _round_batch_tokens(self, key: PoolKey, tokens: int) -> int:
+        """Round a GPU's batch down to one of a few sizes. The other rows wait for the next batch.
+
+        A single task is served whole, because no other rows could join its remainder.
+        """
+        state, length = key
+        if not self.model.uses_gpu_batching or state.mixes_lengths or self.in_flight == 1:
+            return tokens
+        n_rows = tokens // length
+        return length * (n_rows - n_rows % get_size_step(n_rows))
 
     def _run_program(self, key: PoolKey, entries: list[QueuedRows], pieces: list[BatchRows]) -> Any:
         """Launch a program on a batch, add its FLOPs to the counters, and return its outputs."""

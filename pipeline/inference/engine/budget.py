@@ -4,10 +4,17 @@ from dataclasses import dataclass, field
 
 TIMED_BATCHES_PER_SIZE = 3
 """The full batches timed at each size. The fastest counts, as other programs may slow the rest."""
-FULL_BATCH_FRACTION = 0.9
-"""A batch counts as full if it uses more than this fraction of the budget."""
+SIGNIFICANT_BITS = 4
+"""A GPU's batch sizes have this precision, because cuDNN keeps a plan for each new shape."""
+FULL_BATCH_FRACTION = 0.88
+"""A batch is full if it uses more than this fraction of the budget. Rounding leaves over 8/9."""
 MIN_SPEEDUP = 1.05
 """The factor by which doubling the budget must raise the throughput for the doubling to be kept."""
+
+
+def get_size_step(n_rows: int) -> int:
+    """Return the distance between the batch sizes of a GPU that are next to a number of rows."""
+    return 1 << max(0, n_rows.bit_length() - SIGNIFICANT_BITS)
 
 
 @dataclass(eq=False)

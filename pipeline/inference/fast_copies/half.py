@@ -9,13 +9,12 @@ from torch import Tensor
 
 from ...models import Model
 from ...models.tokens import find_plain_transformer
+from ..engine.budget import get_size_step
 from ..masking.batch_budget import count_image_tokens
 from .features import FeatureNetwork
 
 HALF_DTYPES = {"bf16": torch.bfloat16, "fp16": torch.float16}
 CPU_TOKENS_PER_CALL, MAX_CPU_ROWS_PER_CALL = 784, 8
-GPU_SIGNIFICANT_BITS = 4
-"""The rows of a call are rounded up to this precision, which adds less than an eighth."""
 BF16_CAPABILITIES = ("avx512_bf16", "amx_bf16", "bf16")
 """The names under which PyTorch reports bf16 instructions of x86 and ARM processors."""
 
@@ -66,8 +65,7 @@ def plan_call_sizes(n_rows: int, n_tokens: int, device: torch.device) -> list[in
     if device.type == "cpu":
         size = max(1, min(CPU_TOKENS_PER_CALL // n_tokens, MAX_CPU_ROWS_PER_CALL))
         return [size for _ in range(0, n_rows, size)]
-    step = 1 << max(0, n_rows.bit_length() - GPU_SIGNIFICANT_BITS)
-    return [n_rows + -n_rows % step]
+    return [n_rows + -n_rows % get_size_step(n_rows)]
 
 
 def read_cpu_capabilities() -> dict[str, Any]:

@@ -182,6 +182,7 @@ def run_rows(error):
     "message",
     [
         "cuDNN error: CUDNN_STATUS_ALLOC_FAILED",
+        'NVML_SUCCESS == r INTERNAL ASSERT FAILED at "c10/cuda/CUDACachingAllocator.cpp":1154',
         "HIP error: out of memory",
         "MPS backend out of memory (MPS allocated: 9 GB)",
         "Invalid buffer size: 12 GB",

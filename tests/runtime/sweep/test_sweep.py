@@ -23,7 +23,7 @@ from pipeline.runtime.config.sweeps import parse_sweep
 from pipeline.runtime.run.outcome import Outcome
 from pipeline.runtime.run.plan import build_plan
 from pipeline.runtime.run.reuse.row_counts import RowCounts, count_rows
-from pipeline.runtime.run.workers.image_pipeline import ImagePipeline
+from pipeline.runtime.run.workers.image_pipeline import EngineThread, ImagePipeline
 from pipeline.runtime.sweep import (
     Axis,
     CellRecord,
@@ -244,7 +244,7 @@ def test_cells_reuse_an_order_under_different_curve_maskings(tmp_path):
             images_in_engine=2,
             threads=1,
             deadline_s=60,
-            on_fatal_error=pytest.fail,
+            engine_thread=EngineThread(pytest.fail),
         )
         image_pipeline.add_leases(worklist.build_leases(worklist.take_spans()))
         done: list = []

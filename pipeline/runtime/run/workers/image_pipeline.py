@@ -49,10 +49,37 @@ MAX_GROUPING_S = 0.5
 """Finished images wait this long for more, because a file costs as much as a cheap image."""
 
 
+class EngineThread:
+    """Runs the engine for one pipeline after another, as long as its process lives.
+
+    PyTorch keeps cuDNN's plans for each thread, and never frees those of a thread that has ended.
+
+    Args:
+        on_fatal_error: Called with an exception that has ended the thread.
+    """
+
+    def __init__(self, on_fatal_error: Callable[[BaseException], None]):
+        self._on_fatal_error = on_fatal_error
+        self._loops: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+        threading.Thread(target=self._run_loops, name="engine", daemon=True).start()
+
+    def submit(self, loop: Callable[[], None]) -> None:
+        """Run the loop of a pipeline once the loop of the previous pipeline has returned."""
+        self._loops.put(loop)
+
+    def _run_loops(self) -> None:
+        try:
+            while True:
+                self._loops.get()()
+        except BaseException as error:
+            logger.exception("The engine stopped with an unexpected error.")
+            self._on_fatal_error(error)
+
+
 class ImagePipeline:
     """Computes the rows of the images that are added to it, and makes the rows durable.
 
-    The constructor starts the threads, and `close` ends them.
+    The constructor starts the host threads and the commit thread, and `close` ends them.
 
     Args:
         work: The computation to run on each image.
@@ -61,8 +88,7 @@ class ImagePipeline:
         images_in_engine: The number of images that the engine works on at once.
         threads: The number of PyTorch threads for the engine.
         deadline_s: The time limit of one image. Images past half of it are reported as slow.
-        on_fatal_error: Called with an exception that has ended the engine thread. With None, there
-            is no such thread, and the owner calls `step_engine` instead.
+        engine_thread: The thread that steps the engine. With None, the owner calls `step_engine`.
         cores: The number of CPU cores that this worker may use.
         max_images: If it is given, the number of images in the engine follows their requests, up
             to this limit.
@@ -84,7 +110,7 @@ class ImagePipeline:
         images_in_engine: int,
         threads: int,
         deadline_s: float,
-        on_fatal_error: Callable[[BaseException], None] | None,
+        engine_thread: EngineThread | None,
         cores: int = 1,
         max_images: int | None = None,
         gpu: str = "",
@@ -130,9 +156,8 @@ class ImagePipeline:
         self._host_pool = ThreadPoolExecutor(host_threads, "host")
         self._committer = threading.Thread(target=self._run_committer, name="commit", daemon=True)
         self._committer.start()
-        if on_fatal_error is not None:
-            run_engine = partial(self._run_engine, on_fatal_error)
-            threading.Thread(target=run_engine, name="engine", daemon=True).start()
+        if engine_thread is not None:
+            engine_thread.submit(self._run_engine)
 
     def add_leases(self, leases: Iterable[Lease] = ()) -> None:
         """Queue images, and start decoding as many queued images as fit into the window."""
@@ -272,15 +297,11 @@ class ImagePipeline:
         abandoned.set_exception(StopIteration(()))
         return abandoned
 
-    def _run_engine(self, on_fatal_error: Callable[[BaseException], None]) -> None:
+    def _run_engine(self) -> None:
         """Step the engine until the pipeline is closed."""
         torch.set_num_threads(self.threads)  # OpenMP keeps this setting per thread.
-        try:
-            while not self._is_closed:
-                self.step_engine()
-        except BaseException as error:
-            logger.exception("The engine stopped with an unexpected error.")
-            on_fatal_error(error)
+        while not self._is_closed:
+            self.step_engine()
 
     def _feed_engine(self, timeout_s: float | None) -> None:
         """Add decoded images to the engine. This waits for an image only if the engine has none."""

@@ -20,7 +20,7 @@ from ..settings import RunOptions
 from ..user_code.examiner import Examiner, iter_placed_subjects
 from ..user_code.trial_calls import TrialCalls
 from .gpu_usage import BusyMeter
-from .image_pipeline import ImagePipeline
+from .image_pipeline import EngineThread, ImagePipeline
 from .placement import ActorLayout
 
 TENSOR_MEMORY_FRACTION = 0.75
@@ -47,7 +47,8 @@ class WorkerShare:
 class WorkerCore:
     """Computes images with one model, for one run after another.
 
-    Between `begin` and `close`, images go to its `pipeline`, which also gets `on_fatal_error`.
+    Between `begin` and `close`, images go to its `pipeline`. With `on_fatal_error`, one
+    `EngineThread` serves all runs. Without it, the owner steps the pipeline's engine.
     """
 
     def __init__(
@@ -62,7 +63,7 @@ class WorkerCore:
         self.is_running = False
         self.calls = TrialCalls()
         self._examiner: Examiner | None = None
-        self._on_fatal_error = on_fatal_error
+        self._engine_thread = EngineThread(on_fatal_error) if on_fatal_error else None
         self._has_memory_limit = False
         self._checked_trials: set[str] = set()
 
@@ -112,7 +113,7 @@ class WorkerCore:
             images_in_engine=images_in_engine,
             threads=layout.threads,
             deadline_s=options.cluster["image_deadline_s"],
-            on_fatal_error=self._on_fatal_error,
+            engine_thread=self._engine_thread,
             cores=layout.threads if on_cpu else int(share.of_node * share.node_cores),
             max_images=max_images,
             on_out_of_memory=self._lift_memory_limits,

@@ -14,7 +14,7 @@ from pipeline.curves.rows import CURVES
 from pipeline.data import SampleRef
 from pipeline.runtime.run.schedule import Lease
 from pipeline.runtime.run.workers import image_pipeline as module
-from pipeline.runtime.run.workers.image_pipeline import ImagePipeline
+from pipeline.runtime.run.workers.image_pipeline import EngineThread, ImagePipeline
 from tests.support.synthetic import make_curve_row, make_provenance
 
 WANTED = [("moxi", "insertion")]
@@ -88,7 +88,7 @@ def start_pipeline(
         images_in_engine=in_engine,
         threads=1,
         deadline_s=60,
-        on_fatal_error=on_fatal_error,
+        engine_thread=EngineThread(on_fatal_error),
     )
 
 
