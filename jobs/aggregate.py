@@ -7,6 +7,7 @@ sweep.csv with one row per cell, and heatmaps over two swept settings.
 
 It covers all models and settings in the directory, without the rows of images that have since been
 removed or changed. rows=last covers only the last command, and rows=all every stored row.
+A command that only sets display_names keeps the rows and the statistics of the present report.
 
 join= first copies the rows of other run directories, which are only read. Equal rows count once,
 and two versions of a method or of an image are refused.
@@ -21,7 +22,7 @@ from typing import Any
 
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import RunError, UsageError
-from pixel_quorum.runtime.config import entry_point
+from pixel_quorum.runtime.config import entry_point, history
 from pixel_quorum.runtime.config.job_schemas import AggregateConfig
 
 
@@ -33,12 +34,18 @@ def main(settings: dict[str, Any]) -> None:
         aggregate_and_report,
         print_tracking_location,
     )
+    from pixel_quorum.runtime.report_choice import recall_choice
 
     if "*" in settings["out"] and not os.path.exists(settings["out"]):
         raise UsageError(
             "out: Give one directory. To make one table of several, write out=<new directory> "
             "'join=[<pattern>]'."
         )
+    typed_names = [word.lstrip("+").partition("=")[0] for word in history.CURRENT_COMMAND]
+    if choice := recall_choice(settings, typed_names):
+        settings = settings | choice
+        kept = " ".join(f"{name}={value}" for name, value in choice.items())
+        print(f"Only names change, so the report keeps its {kept}.\n", flush=True)
     is_unfinished = bool(settings.get("join")) and not _join_sources(settings)
     if is_unfinished:
         settings = settings | {"tracking": {**settings["tracking"], "mode": "disabled"}}

@@ -72,6 +72,7 @@ def main(settings: dict[str, Any]) -> None:
     """
     from pixel_quorum.analysis.report.page import write_report
     from pixel_quorum.core.storage import open_rows
+    from pixel_quorum.core.storage.selections import describe_pooled_selections
     from pixel_quorum.curves.comparison import agreement
     from pixel_quorum.curves.comparison.drift import compute_drift
     from pixel_quorum.curves.comparison.matching import match_rows
@@ -90,7 +91,8 @@ def main(settings: dict[str, Any]) -> None:
     agreements = agreement.summarize_agreement(drift, confidence=config.confidence)
     notes = pairs.format_notes((f"out={run.out}", f"against={against_run.out}"))
     outdated_notes = [run.describe_outdated_rows(), against_run.describe_outdated_rows()]
-    notes = [*notes, *filter(None, dict.fromkeys(outdated_notes))]
+    pooled_notes = [*describe_pooled_selections(run), *describe_pooled_selections(against_run)]
+    notes = [*notes, *filter(None, dict.fromkeys([*outdated_notes, *pooled_notes]))]
 
     agreement.save_comparison(run, drift, agreements)
     section = build_comparison_section(

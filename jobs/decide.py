@@ -61,6 +61,7 @@ def main(settings: dict[str, Any]) -> None:
     )
     from pixel_quorum.analysis.statistics.directions import read_metric_directions
     from pixel_quorum.core.storage import open_rows
+    from pixel_quorum.core.storage.selections import describe_pooled_selections
     from pixel_quorum.curves.rows import CURVES
 
     config = read_options(DecideConfig, settings)
@@ -77,7 +78,7 @@ def main(settings: dict[str, Any]) -> None:
     decision = results.decide(shuffle_images(images, config.seed))
     comparison = f"{question.method} against {question.against}, {question.objective}"
     print(f"{comparison}: {decision.format_text()}")
-    if note := run.describe_outdated_rows():
+    for note in filter(None, [run.describe_outdated_rows(), *describe_pooled_selections(run)]):
         print(note)
     n_failed = results.count_failed(images)
     record = dict(build_decision_record(question, config.seed, n_failed, decision))

@@ -54,7 +54,7 @@ from .report.pairs import (
 from .report.protocol import describe_protocol
 from .report.section import build_section
 from .report.tables import build_all_tables, format_terminal_text, list_leading_tables
-from .report.terminal import format_main_result, format_main_tables
+from .report.terminal import format_main_result, format_main_tables, list_image_warnings
 from .report.views import ResultViews, build_views
 from .rows import CURVES
 
@@ -101,6 +101,7 @@ def summarize_curves(
         main_result=format_main_result(views),
         tables=files,
         subject=subject,
+        caveats=list_image_warnings(aggregate),
         failures=aggregate.failures.text,
         build_section=partial(build_section, run, views, options),
         build_samples=partial(

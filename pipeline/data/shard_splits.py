@@ -9,11 +9,17 @@ import numpy as np
 
 from ..errors import UsageError
 from .archive_names import is_pipe, name_archive
-from .folders.path_conventions import is_held_out_split, is_training_split, select_split_paths
+from .folders.path_conventions import (
+    find_splits_in_names,
+    is_held_out_split,
+    is_training_split,
+    select_split_paths,
+)
 from .listings import shared_listing
 from .locations import to_local_path
 from .parsing.strings import normalize_name
 from .sample_columns import read_columns
+from .selection import ShardSelection
 from .shard_index import ShardIndex
 from .shard_source import (
     MAX_LISTED_MEMBERS,
@@ -74,6 +80,16 @@ class ShardSplits(ShardSource):
                 f"are: {join_first(list(self.column_values), MAX_LISTED_MEMBERS) or 'none'}."
             )
         return column
+
+    def name_splits(self, selections: Sequence[ShardSelection]) -> list[str]:
+        """Return the splits of some samples, by their column, or else by their shards' paths."""
+        if self.split_column == NO_SPLIT_COLUMN:
+            return []
+        column = self.find_split_column() or "split"
+        cells = (x for own in selections for x in read_json_fields(*own, column, is_split=True))
+        names = {name_split(column, cell) for cell in cells} - {""}
+        paths = [self._get_split_path(index.source or index.url) for index, _ in selections]
+        return sorted(names or (find_splits_in_names(paths) if paths else ()))
 
     def _choose_split_column(self, values: Mapping[str, Collection[str]]) -> str | None:
         if self.split_column is None:

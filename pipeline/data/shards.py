@@ -207,6 +207,10 @@ class Shards(ShardClasses, ShardSplits):
         labels = [self._read_labels(index, positions) for index, positions in self.select_samples()]
         return np.concatenate([np.empty(0, np.int64), *labels])
 
+    def read_shard_labels(self, index: ShardIndex, positions: np.ndarray) -> np.ndarray:
+        """Return what `read_labels` does, for some samples of one shard."""
+        return self._read_labels(index, positions)
+
     def read_listed_labels(self) -> np.ndarray:
         """Return each label as an index into `names`, as `read` does, without reading any image.
 

@@ -7,13 +7,17 @@ else estimated, so that its cost does not grow with the number of shards.
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from typing import NamedTuple
 
 import numpy as np
 
-from ..core.system.credentials import redact_secrets
+from ..core.storage.selections import Coverage
+from ..core.system.counts import join_words
+from ..core.system.fact_lines import format_assumption, format_block
 from ..errors import UsageError
 from .archive_names import is_pipe
 from .classes.class_matching import N_IMAGENET_CLASSES
+from .coverage import measure_coverage, read_selection
 from .decoding.dicom import DicomImage, UnsupportedDicomError
 from .description import LeftOutFile, SourceDescription, join_examples
 from .file_types import EXTENSIONS_BY_FORMAT, is_dicom
@@ -28,8 +32,7 @@ SUMMARY_FILE = "dataset.txt"
 MAX_LOCAL_SHARDS = 16
 MAX_REMOTE_SHARDS = 2
 MAX_REASONS = 8
-SELECTION_SETTINGS = ("split", "keys", "only_with_boxes", "per_class", "limit", "seed")
-"""The settings that choose samples. `slice` only divides these among several runs."""
+_NONE_FOUND = "none found"
 _NO_LABELS = "none, the images have no labels"
 MAX_SAMPLED_FILES = 16
 
@@ -40,24 +43,75 @@ def summarize_dataset(data: Shards, *, with_selection: bool = True) -> str:
     Returns:
         A few lines of text, without credentials and control characters.
     """
-    urls = data.urls()
-    is_local = not is_pipe(urls[0]) and to_local_path(urls[0]) is not None
-    indexes = data.index_first_shards(MAX_LOCAL_SHARDS if is_local else MAX_REMOTE_SHARDS)
-    is_complete = len(indexes) == len(urls)
-    source = data.describe_boxes(data.describe_source(indexes))
-    is_counted = is_complete and is_local
+    survey = _Survey.take(data)
+    settings = read_selection(data).format_settings() if with_selection else ""
+    count = f"{data.count_selected():,} " if settings and survey.is_counted else ""
     facts = [
-        ("selected", _describe_selection(data, is_counted=is_counted) if with_selection else ""),
-        ("classes", _describe_classes(data, source, indexes, is_complete)),
-        ("splits", _describe_splits(source)),
-        ("boxes", _describe_boxes(source)),
-        *(("DICOM window", text) for text in describe_dicom_windows(data, indexes[0])),
-        *(("unreadable", text) for text in _describe_errors(indexes)),
-        *(("left out", text) for text in _describe_left_out(source.left_out)),
-        *(("note", text) for text in source.notes),
+        ("selected", settings and f"{count}by {settings}"),
+        ("classes", _describe_classes(data, survey)),
+        ("splits", _describe_splits(survey.source)),
+        ("boxes", _describe_boxes(survey.source)),
+        *_list_remarks(data, survey),
     ]
-    size = _describe_size(source, indexes, len(urls))
-    return _format_lines(f"Dataset {data.name}: {size} in {source.form}", facts)
+    return format_block(survey.headline, facts)
+
+
+def state_images(data: Shards, *, is_preview: bool = False) -> tuple[str, Coverage]:
+    """Return the lines on the images with which the main job begins, and what they cover.
+
+    Unlike the summary, they say which classes and splits the selected images have. The slice of a
+    preview is not mentioned, because the other images follow.
+    """
+    survey = _Survey.take(data)
+    n_classes = _count_classes(data, survey)
+    coverage = measure_coverage(data, survey.source, n_classes, is_indexed=survey.is_counted)
+    found = {
+        "splits": _describe_used_splits(survey.source, coverage),
+        "boxes": _describe_boxes(survey.source),
+    }
+    additions = [f"{title}: {text}" for title, text in found.items() if text != _NONE_FOUND]
+    facts = [
+        ("selected", _describe_selection(data, coverage, None if is_preview else data.slice)),
+        ("classes", _describe_classes(data, survey)),
+        *_list_remarks(data, survey),
+    ]
+    return format_block("; ".join([survey.headline, *additions]), facts), coverage
+
+
+class _Survey(NamedTuple):
+    """What the first shards of a dataset show.
+
+    Attributes:
+        is_complete: Whether these are all its shards.
+        is_counted: Whether they are local too, so that its samples are cheap to count.
+    """
+
+    headline: str
+    source: SourceDescription
+    indexes: Sequence[ShardIndex]
+    is_complete: bool
+    is_counted: bool
+
+    @classmethod
+    def take(cls, data: Shards) -> "_Survey":
+        urls = data.urls()
+        is_local = not is_pipe(urls[0]) and to_local_path(urls[0]) is not None
+        indexes = data.index_first_shards(MAX_LOCAL_SHARDS if is_local else MAX_REMOTE_SHARDS)
+        is_complete = len(indexes) == len(urls)
+        source = data.describe_boxes(data.describe_source(indexes))
+        size = _describe_size(source, indexes, len(urls))
+        headline = f"Dataset {data.name}: {size} in {source.form}"
+        return cls(headline, source, indexes, is_complete, is_complete and is_local)
+
+
+def _list_remarks(data: Shards, survey: _Survey) -> list[tuple[str, str]]:
+    """Return the facts that only some datasets have."""
+    return [
+        *(("DICOM window", text) for text in describe_dicom_windows(data, survey.indexes[0])),
+        *(("unreadable", text) for text in _describe_errors(survey.indexes)),
+        *(("left out", text) for text in _describe_left_out(survey.source.left_out)),
+        *(("note", text) for text in survey.source.notes),
+    ]
 
 
 def summarize_packing(plan: PackingPlan, source: SourceDescription) -> str:
@@ -74,13 +128,7 @@ def summarize_packing(plan: PackingPlan, source: SourceDescription) -> str:
         *(("left out", text) for text in _describe_left_out(source.left_out)),
         *(("note", text) for text in source.notes),
     ]
-    return _format_lines(f"Dataset {plan.name}: {_count(plan.n_images, 'image')}", facts)
-
-
-def _format_lines(headline: str, facts: Sequence[tuple[str, str]]) -> str:
-    """Put each fact that has a text on an indented line below the headline."""
-    lines = [headline, *(f"  {title}: {text}" for title, text in facts if text)]
-    return "\n".join(_escape_controls(redact_secrets(line)) for line in lines)
+    return format_block(f"Dataset {plan.name}: {_count(plan.n_images, 'image')}", facts)
 
 
 def _describe_size(source: SourceDescription, indexes: Sequence[ShardIndex], n_shards: int) -> str:
@@ -94,23 +142,41 @@ def _describe_size(source: SourceDescription, indexes: Sequence[ShardIndex], n_s
     return f"about {estimate:,} images (estimated from {_count(len(indexes), 'shard')})"
 
 
-def _describe_selection(data: Shards, *, is_counted: bool) -> str:
-    """Return the settings that choose samples, and their number if counting them is cheap."""
-    values = {name: getattr(data, name) for name in SELECTION_SETTINGS}
-    settings = ", ".join(
-        f"dataset.{name}={value}"
-        for name, value in values.items()
-        if value is not None and value is not False
-    )
-    if not settings:
+def _describe_selection(data: Shards, coverage: Coverage, part: str | None) -> str:
+    """Return the settings that choose samples, with the number of their images and classes."""
+    selection = read_selection(data)
+    settings = selection.format_settings()
+    if not (settings or part):
         return ""
-    return f"{data.count_selected():,} by {settings}" if is_counted else f"by {settings}"
+    text = "all" if coverage.n_images is None else f"{coverage.n_images:,}"
+    if settings:
+        text = f"{text} by {settings}".removeprefix("all ")
+    if classes := coverage.describe_classes():
+        text += f", of {classes}"
+    if part:
+        text += f"; this run takes dataset.slice={part} of them"
+    if not selection.is_sample or data.seed is not None:
+        return text
+    if selection.is_skewed(coverage):
+        return f"{text} {format_assumption('the first images; dataset.seed=0 draws at random')}"
+    return f"{text} [default: the first images; dataset.seed=0 draws at random]"
 
 
-def _describe_classes(
-    data: Shards, source: SourceDescription, indexes: Sequence[ShardIndex], is_complete: bool
-) -> str:
+def _count_classes(data: Shards, survey: _Survey) -> int | None:
+    """Count the classes of the whole dataset, by its labels if all are known, or else its names."""
+    labels = np.concatenate([index.labels for index in survey.indexes])
+    if survey.is_complete and (n_classes := len(np.unique(labels[labels >= 0]))):
+        return n_classes
+    if data.class_names == "imagenet":
+        return N_IMAGENET_CLASSES
+    with suppress(UsageError):
+        return len(data.names() or ()) or None
+    return None
+
+
+def _describe_classes(data: Shards, survey: _Survey) -> str:
     """Return the number, the origin and the first names of the classes."""
+    source, indexes, is_complete = survey.source, survey.indexes, survey.is_complete
     # Reading ImageNet's names would import PyTorch, which a run with nothing to compute avoids.
     is_imagenet = data.class_names == "imagenet"
     try:
@@ -145,12 +211,24 @@ def _describe_classes(
 def _describe_splits(source: SourceDescription) -> str:
     """Return the splits with their sizes, as far as these are known."""
     if not any(source.splits):
-        return "none found"
+        return _NONE_FOUND
     splits = (
         (name or "no split") + ("" if n_images is None else f" ({n_images:,})")
         for name, n_images in source.splits.items()
     )
     return join_examples(splits, limit=6)
+
+
+def _describe_used_splits(source: SourceDescription, coverage: Coverage) -> str:
+    """Return the splits, and which of them a run takes although the user has chosen none."""
+    if not coverage.splits:
+        return _describe_splits(source)
+    is_listed = len(source.splits) > 1
+    listed = _describe_splits(source) if is_listed else join_examples(coverage.splits, limit=6)
+    used = f"only {coverage.splits[0]} is selected"
+    if len(coverage.splits) > 1:
+        used = f"{join_words(coverage.splits)} are pooled"
+    return f"{listed} {format_assumption(f'{used}; dataset.split chooses one')}"
 
 
 def _describe_boxes(source: SourceDescription) -> str:
@@ -160,7 +238,7 @@ def _describe_boxes(source: SourceDescription) -> str:
         f"on {_count(source.n_images_with_boxes, 'image')}" if source.n_images_with_boxes else ""
     )
     origin = f"from {source.box_source}" if source.box_source else ""
-    return ", ".join(filter(None, (boxes + images, origin))) or "none found"
+    return ", ".join(filter(None, (boxes + images, origin))) or _NONE_FOUND
 
 
 def _describe_errors(indexes: Sequence[ShardIndex]) -> Iterator[str]:
@@ -187,11 +265,6 @@ def _describe_left_out(left_out: Sequence[LeftOutFile]) -> Iterator[str]:
 def _count(number: int, noun: str) -> str:
     """Return a number with its noun in the singular or the plural."""
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
-
-
-def _escape_controls(line: str) -> str:
-    """Escape the characters of file names that would break a line or act on a terminal."""
-    return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in line)
 
 
 def describe_dicom_windows(data: Shards, index: ShardIndex) -> Iterator[str]:

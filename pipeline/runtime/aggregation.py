@@ -15,6 +15,7 @@ from ..core.system.terminal import announce_if_slow
 from ..studies.base import AggregationOptions, StudySummary, registry
 from . import tracking
 from .config.job_schemas import AggregateConfig
+from .report_choice import record_choice
 from .run.reuse.stamps import ShardStamps
 from .sweep import CellRecord, comparison, load_cell_records
 from .sweep.comparison import CellScores
@@ -82,6 +83,9 @@ def aggregate_and_report(
             sections.append(comparison.build_sweep_section(scored_cells))
         report_path = page.write_report(run, sections, confidence=config.confidence, notes=notes)
 
+    shows_last_command = scopes is not None and len(scopes) == 1 and all(scopes.values())
+    record_choice(run, settings | {"rows": "last"} if shows_last_command else settings)
+
     with announce_if_slow("Logging the results ..."):
         tracking.log_aggregation(settings, summaries)
         for cell in scored_cells:
@@ -137,7 +141,7 @@ def save_study_files(
 
 
 def _list_notes(summaries: Sequence[StudySummary]) -> list[str]:
-    """Return the warnings about failed, outdated and missing rows."""
+    """Return the warnings about the images, and about failed, outdated and missing rows."""
     failure_lines = [
         statistics.summarize_failures(summary.run) if summary.failures is None else summary.failures
         for summary in summaries
@@ -145,7 +149,8 @@ def _list_notes(summaries: Sequence[StudySummary]) -> list[str]:
     views = [summary.run for summary in summaries if isinstance(summary.run, RunView)]
     outdated_lines = [view.describe_outdated_rows() for view in views]
     gaps = dict.fromkeys(gap for view in views for gap in list_join_gaps(view))
-    lines = [*gaps, *failure_lines, *outdated_lines, *_compare_data_versions(summaries)]
+    caveats = [line for summary in summaries for line in summary.caveats]
+    lines = [*gaps, *caveats, *failure_lines, *outdated_lines, *_compare_data_versions(summaries)]
     return [line for line in lines if line]
 
 

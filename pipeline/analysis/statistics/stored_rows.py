@@ -15,6 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...core.storage import RunDir, parts
+from ...core.storage.selections import SelectionHistory
 from ...core.system.allocation import count_usable_cores
 from ...core.system.threads import map_ahead
 from ...errors import UsageError
@@ -119,6 +120,11 @@ class StoredRows:
     def first_rows(self) -> np.ndarray:
         """The index of each image's first row."""
         return np.flatnonzero(np.diff(self.image_N, prepend=-1))
+
+    @cached_property
+    def selection_history(self) -> SelectionHistory:
+        """How the commands behind the rows have chosen their images."""
+        return SelectionHistory(self.run)
 
     def select(self, mask_N: np.ndarray) -> "StoredRows":
         """Keep the marked rows. They are renumbered, but the images keep their numbers."""

@@ -4,9 +4,12 @@ import re
 from collections.abc import Container, Sequence
 from typing import NamedTuple, Self
 
+import numpy as np
+
 from ...analysis.statistics.means import count_distinct
 from ...core.storage.provenance import StoredSettings
 from ...core.storage.scope import list_join_gaps
+from ...core.storage.selections import UsedSelections
 from ...core.system.counts import format_count, join_words
 from .comparison_groups import ScoredRows
 
@@ -15,11 +18,18 @@ SUBSET_NOUNS = {"correct": "correctly classified images", "wrong": "misclassifie
 
 
 class Subject(NamedTuple):
-    """The models, the targets and the images of some rows, each as a phrase."""
+    """The models, the targets and the images of some rows, each as a phrase.
+
+    Attributes:
+        selections: How the commands have chosen the images.
+        caveats: What a reader would not expect of the images. `images` ends with them.
+    """
 
     models: str
     targets: str
     images: str
+    selections: UsedSelections = UsedSelections({})
+    caveats: Sequence[str] = ()
 
     @classmethod
     def from_rows(cls, scored_rows: ScoredRows, included: Container[str], subset: str) -> Self:
@@ -28,18 +38,27 @@ class Subject(NamedTuple):
         keys = [scored_rows.keys[index] for index in indices]
         fingerprints = [key["fingerprint"] for key in keys]
         is_counted_N = scored_rows.mark_groups(indices) & scored_rows.stored_rows.ok_N
-        n_images = count_distinct(scored_rows.stored_rows.image_N[is_counted_N])
+        stored_rows = scored_rows.stored_rows
+        image_N = stored_rows.image_N[is_counted_N]
+        n_images = count_distinct(image_N)
+        selections = stored_rows.selection_history.find_selections(
+            fingerprints, lambda: stored_rows.get_image_names(np.unique(image_N))
+        )
         datasets = join_words([_name_dataset(str(key["dataset"])) for key in keys])
         images = f"{format_count(n_images, SUBSET_NOUNS.get(subset, 'images'))} of {datasets}"
         if list_join_gaps(scored_rows.stored_rows.run):
             images += " (incomplete)"
         attribute, _, value = subset.rpartition(":")
+        images += f" whose {attribute} is {value}" if attribute else ""
+        caveats = selections.list_caveats(is_one_split=attribute.endswith("split"))
         return cls(
             models=join_words([scored_rows.names[name].model for name in fingerprints]),
             targets=join_words(
                 [_name_target(scored_rows.settings[name].stored) for name in fingerprints], "or"
             ),
-            images=f"{images} whose {attribute} is {value}" if attribute else images,
+            images=images + "".join(f" ({caveat})" for caveat in caveats),
+            selections=selections,
+            caveats=caveats,
         )
 
     @property

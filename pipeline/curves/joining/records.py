@@ -13,6 +13,7 @@ from ...analysis.statistics import replace_table
 from ...core.compat.old_settings import uses_old_defaults
 from ...core.storage import RowScope, ScopeEntry
 from ...core.storage.joined import JoinedDatasets
+from ...core.storage.selections import load_coverages, record_coverages
 from ...data.summary import SUMMARY_FILE
 from ...runtime.config import history
 from ...runtime.run.reuse.join_requests import NO_SELECTION
@@ -82,6 +83,13 @@ def join_commands(index: RowIndex, datasets: JoinedDatasets) -> None:
         history.record_command(keep_distinct(documents), is_repeat=not history.CURRENT_COMMAND)
     if summaries:
         run.write(run.path(SUMMARY_FILE), b"".join(dict.fromkeys(summaries)))
+
+
+def join_coverages(index: RowIndex) -> None:
+    """Record what the selections of the sources cover."""
+    for source in index.sources:
+        if coverages := load_coverages(source.run):
+            record_coverages(index.target.run, coverages)
 
 
 def join_display_names(index: RowIndex) -> None:

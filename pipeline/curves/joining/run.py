@@ -113,6 +113,7 @@ def join_runs(
             datasets.save(run)
             records.join_cells(index)
             records.join_commands(index, datasets)
+            records.join_coverages(index)
             records.join_display_names(index)
             copying.copy_rows(index, copied_N, model_names, lock.check, may_link=is_temporary)
             discard_shelved_copies(run)

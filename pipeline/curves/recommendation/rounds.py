@@ -116,7 +116,9 @@ def _evaluate_round(
     """
     methods = {name: settings["methods"][name] for name in method_names}
     dataset = {**settings["dataset"], "slice": f"0/{stride}" if stride > 1 else None}
-    outcome = session.complete({**settings, "dataset": dataset, "methods": methods})
+    outcome = session.complete(
+        {**settings, "dataset": dataset, "methods": methods}, is_preview=True
+    )
     if outcome.error is not None:
         raise outcome.error
     return outcome

@@ -2,6 +2,7 @@
 
 import sys
 
+from ...core.storage.selections import format_caveats
 from ...runtime.sweep.definition import get_group_name
 from ..analysis.aggregate import TableAggregate
 from ..analysis.edits import format_edits
@@ -30,7 +31,12 @@ def format_main_result(views: ResultViews) -> str:
     paragraphs += map(format_wide_table, views.masking_tables.values())
     paragraphs += views.leads
     paragraphs += map(format_wide_table, views.pair_tables.values())
-    return _join_paragraphs(paragraphs)
+    return _join_paragraphs([*paragraphs, "\n".join(list_image_warnings(views.aggregate))])
+
+
+def list_image_warnings(aggregate: TableAggregate) -> list[str]:
+    """Say if the images of a table pool several selections or splits, or lack classes."""
+    return format_caveats(x for grid in aggregate.metric_grids for x in grid.subject.caveats)
 
 
 def format_metric_tables(aggregate: TableAggregate) -> str:

@@ -82,6 +82,7 @@ class _Run(NamedTuple):
     directory: RunDir
     cell_name: str
     study: StudyRuns
+    is_preview: bool
 
 
 def run_study(
@@ -178,13 +179,19 @@ class RunSession(ExitStack):
         return self._locked.scope if self._locked_out else RowScope()
 
     def complete(
-        self, settings: Settings, name: str = "", study: StudyRuns | None = None
+        self,
+        settings: Settings,
+        name: str = "",
+        study: StudyRuns | None = None,
+        *,
+        is_preview: bool = False,
     ) -> Outcome:
         """Do one run: compute the requested rows that the run directory does not hold yet.
 
         If an earlier run with the same settings left all rows, this returns without loading the
         model. Otherwise it checks the settings against the model, locks the run directory, finds
         the missing rows, lets the workers compute them, and counts the stored rows.
+        `is_preview` says that the command has chosen a slice, and that more images follow.
 
         Raises:
             UsageError: If the settings cannot work. This is raised before any image is computed.
@@ -195,7 +202,7 @@ class RunSession(ExitStack):
         options = read_options(RunOptions, settings)
         study = study or self.study
         directory = study.open_directory(options.out)
-        run = _Run(settings, options, directory, name, study)
+        run = _Run(settings, options, directory, name, study, is_preview)
         code = UserCode(directory, settings, options.plugins)
 
         cache_key = compute_cache_key(run.directory.kind.stored_name, settings)
@@ -270,7 +277,7 @@ class RunSession(ExitStack):
         The caller must check the `failure` of the combined outcome. An early end raises `RunError`.
         """
         if preview is not None:
-            _raise_early_end(self.complete(preview.settings))
+            _raise_early_end(self.complete(preview.settings, is_preview=True))
             preview.on_done()
         outcomes = [_raise_early_end(self.complete(run)) for run in (settings, *further_runs)]
         if preview is None and not further_runs:
@@ -347,7 +354,10 @@ class RunSession(ExitStack):
         self.lock_run_directory(run.settings)
         is_helper = not run.study.record_scope
         self._locked.record_settings(subwork_settings, run.study.record, is_helper=is_helper)
-        self._locked.announce_dataset(run.options, data, is_helper=is_helper)
+        if run.study.name == registry.MAIN_STUDY:
+            self._locked.announce_images(run.options, data, is_preview=run.is_preview)
+        else:
+            self._locked.announce_dataset(run.options, data, is_helper=is_helper)
 
     def _open_rows(self, run: _Run, plan: Plan) -> CurrentRows:
         """Pair a plan with the locked run directory."""

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 OnTable = Callable[[FirstText], None]
 
+MAIN_STUDY = "evaluate"
 STUDY_PACKAGES = {
     "evaluate": "curves",
     "audit": "audits.evidence",

@@ -107,6 +107,7 @@ class StudySummary:
         named_numbers: The keys of `numbers` that hold the name of a class, a group or an image.
         results: The study's own form of its results, from which the verdict is built.
         subject: A sentence on the models and the data, for the caption of a sweep's table.
+        caveats: Sentences on what a reader would not expect of the images.
         failures: The line on the failed rows, if the study has already read them.
     """
 
@@ -130,6 +131,7 @@ class StudySummary:
     results: Any = None
     named_numbers: Collection[str] = ()
     subject: str = ""
+    caveats: Sequence[str] = ()
     failures: str | None = None
 
     @property

@@ -8,9 +8,11 @@ from functools import partial
 from ....core.components.options import Settings
 from ....core.storage import RowScope, RunDir, ScopeEntry
 from ....core.storage.scope import LAST_SCOPE_FILE
+from ....core.storage.selections import record_coverages
 from ....core.system.credentials import redact_secrets
+from ....data.coverage import read_selection
 from ....data.shards import Shards
-from ....data.summary import SUMMARY_FILE, summarize_dataset
+from ....data.summary import SUMMARY_FILE, state_images, summarize_dataset
 from ..errors import translate_write_errors
 from ..plan import Plan, PlannedSubwork
 from ..settings import RunOptions
@@ -74,8 +76,20 @@ class LockedDirectory(ExitStack):
         if key in self._dataset_summaries or (self._dataset_summaries and is_helper):
             return
         # A step with an input file has its samples chosen by the command, not by the user.
-        self._dataset_summaries[key] = summarize_dataset(data, with_selection=not options.step_file)
-        print(self._dataset_summaries[key], flush=True)
+        self._publish_summary(key, summarize_dataset(data, with_selection=not options.step_file))
+
+    def announce_images(self, options: RunOptions, data: Shards, *, is_preview: bool) -> None:
+        """Do the same for the main job, which also says and records what its selection covers."""
+        key = repr({**options.dataset, "slice": None})
+        if key not in self._dataset_summaries:
+            text, coverage = state_images(data, is_preview=is_preview)
+            with translate_write_errors(self.out):
+                record_coverages(self._directory, {read_selection(data): coverage})
+            self._publish_summary(key, text)
+
+    def _publish_summary(self, key: str, summary: str) -> None:
+        self._dataset_summaries[key] = summary
+        print(summary, flush=True)
         text = "".join(f"{summary}\n" for summary in self._dataset_summaries.values())
         path = self._directory.path(SUMMARY_FILE)
         with translate_write_errors(self.out):

@@ -1,0 +1,255 @@
+"""Say which selections of a data set's images stand behind some rows.
+
+A directory keeps the rows of every command, so a table can pool a trial with the real run, or two
+splits. `<out>/scope/selections.json` records what each selection covered when it was computed.
+"""
+
+import json
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, fields, replace
+from functools import cached_property
+from typing import Any, NamedTuple, Self
+
+from ..components.options import read_options
+from ..system.counts import join_words
+from ..system.retry import call_with_retries
+from .directory import RunDir
+from .files import Storage
+from .outdated import SCOPE_FOLDER
+from .provenance import StoredSettings
+from .scope import RunView, ScopeEntry, was_joined_last
+
+COVERAGE_FILE = f"{SCOPE_FOLDER}/selections.json"
+LAST_ROWS_ADVICE = "rows=last keeps those of the last command"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Selection:
+    """The name of a data set, and its settings that choose images. `slice` only divides those."""
+
+    name: str = ""
+    split: str | None = None
+    keys: str | None = None
+    only_with_boxes: bool = False
+    per_class: int | None = None
+    limit: int | None = None
+    seed: int | None = None
+
+    @classmethod
+    def read(cls, dataset: Mapping[str, Any]) -> Self:
+        """Take the selection from the settings of a data set."""
+        return read_options(cls, dataset)
+
+    @property
+    def is_sample(self) -> bool:
+        """Whether the number of images is limited."""
+        return self.limit is not None or self.per_class is not None
+
+    def format_settings(self) -> str:
+        """Return the settings as a command takes them, or "" if all images are chosen."""
+        values = ((field.name, getattr(self, field.name)) for field in fields(self)[1:])
+        chosen = (f"dataset.{name}={x}" for name, x in values if x is not None and x is not False)
+        return ", ".join(chosen)
+
+    def describe(self) -> str:
+        """Name the images in words, as in "the first 8 images of the split val"."""
+        sizes = [f"{self.limit:,} images"] if self.limit is not None else []
+        sizes += [f"{self.per_class:,} images per class"] if self.per_class is not None else []
+        text = " among the first ".join(sizes) if self.seed is None else " among ".join(sizes)
+        if not sizes:
+            text = "all images"
+        elif self.seed is None:
+            text = f"the first {text}"
+        else:
+            text = f"a random sample (seed {self.seed}) of {text}"
+        text += " with boxes" * self.only_with_boxes
+        text += f" of the split {self.split}" if self.split else ""
+        return text + (f" in the list {self.keys}" if self.keys else "")
+
+    def is_skewed(self, coverage: "Coverage") -> bool:
+        """Check whether `limit` has taken the first images, and has missed classes in that way."""
+        is_cut = self.seed is None and self.limit is not None and self.limit == coverage.n_images
+        return is_cut and coverage.lacks_classes
+
+    def includes(self, other: "Selection") -> bool:
+        """Check whether the settings alone show that all images of `other` are chosen too."""
+        if not self.is_sample:
+            has_filters = self.split in (None, other.split) and self.keys in (None, other.keys)
+            has_boxes = other.only_with_boxes or not self.only_with_boxes
+            return self.name == other.name and has_filters and has_boxes
+        if self.seed is None and other.limit is not None:
+            is_longer = self.limit is None or self.limit >= other.limit
+            return is_longer and replace(self, limit=other.limit) == other
+        return self == other
+
+
+@dataclass(frozen=True, kw_only=True)
+class Coverage:
+    """What a selection holds. A count is None if it is too slow to find, or if it does not apply.
+
+    Attributes:
+        n_all_classes: The number of classes in the whole data set.
+        splits: The splits of the selected images, if there are several and none was chosen.
+    """
+
+    n_images: int | None = None
+    n_classes: int | None = None
+    n_all_classes: int | None = None
+    splits: Sequence[str] = ()
+
+    @property
+    def lacks_classes(self) -> bool:
+        """Whether the images have clearly fewer classes than a random sample of their size."""
+        if not (self.n_images and self.n_classes and self.n_all_classes):
+            return False
+        expected = self.n_all_classes * (1 - (1 - 1 / self.n_all_classes) ** self.n_images)
+        return self.n_classes <= 0.85 * expected
+
+    def describe_classes(self) -> str:
+        """Return a phrase such as "only 1 of 5 classes", or "" if the classes are unknown."""
+        if not self.n_classes:
+            return ""
+        if not self.n_all_classes:
+            return "only 1 class" if self.n_classes == 1 else f"{self.n_classes:,} classes"
+        return (
+            "only " * self.lacks_classes + f"{self.n_classes:,} of {self.n_all_classes:,} classes"
+        )
+
+
+class UsedSelections(NamedTuple):
+    """The selections behind some rows.
+
+    Attributes:
+        coverages: What each selection covers. None of them is known to include another.
+        slices: The values of `dataset.slice`, unless some command took its selection whole.
+        has_earlier_images: Whether earlier commands have chosen other images by the same settings,
+            because the data set or the list of keys has changed since.
+        is_one_command: Whether the last command has requested them all, as a sweep does.
+    """
+
+    coverages: Mapping[Selection, Coverage]
+    slices: Sequence[str] = ()
+    has_earlier_images: bool = False
+    is_one_command: bool = False
+
+    def list_caveats(self, *, is_one_split: bool = False) -> list[str]:
+        """Say if the images pool selections or splits, or lack classes, and how to choose others.
+
+        Each phrase can follow "The images are".
+        """
+        caveats = self.describe_pooling()
+        for selection, coverage in () if caveats else self.coverages.items():
+            if len(coverage.splits) > 1 and not is_one_split:
+                splits = join_words(coverage.splits)
+                caveats.append(f"pooled from the splits {splits}; dataset.split chooses one")
+            if selection.is_skewed(coverage):
+                caveats.append(f"the first in the data set, of {coverage.describe_classes()}")
+        return caveats
+
+    def describe_pooling(self) -> list[str]:
+        """Return a caveat for each data set whose images come from several selections."""
+        if self.has_earlier_images:
+            return [f"pooled with those that an earlier command has selected; {LAST_ROWS_ADVICE}"]
+        phrases: dict[str, list[str]] = {}
+        for selection in self.coverages:
+            phrases.setdefault(selection.name, []).append(selection.describe())
+        advice = "an out= for each separates them" if self.is_one_command else LAST_ROWS_ADVICE
+        return [
+            f"pooled from {len(own)} selections: {'; '.join(own)}; {advice}"
+            for own in phrases.values()
+            if len(own) > 1
+        ]
+
+
+def format_caveats(caveats: Iterable[str]) -> list[str]:
+    """Return each distinct caveat as a sentence."""
+    return [f"The images are {caveat}." for caveat in dict.fromkeys(caveats)]
+
+
+def describe_pooled_selections(run: RunDir) -> list[str]:
+    """Return a sentence for each data set whose visible rows come from several selections."""
+
+    def list_images() -> Iterable[tuple[str, ...]]:
+        columns = run.read(["dataset", "shard", "key"]).columns
+        return zip(*(column.to_pylist() for column in columns), strict=True)
+
+    used = SelectionHistory(run).find_selections(run.index_stored_settings(), list_images)
+    return format_caveats(used.describe_pooling())
+
+
+def load_coverages(directory: Storage) -> dict[Selection, Coverage]:
+    """Read what the selections of a directory cover. Earlier releases have not recorded it."""
+    pairs = directory.read_optional_json(COVERAGE_FILE, list)
+    return {Selection.read(chosen): read_options(Coverage, covered) for chosen, covered in pairs}
+
+
+def record_coverages(directory: Storage, coverages: Mapping[Selection, Coverage]) -> None:
+    """Add to the record of a directory. The caller must hold its lock."""
+    merged = {**load_coverages(directory), **coverages}
+    content = json.dumps([[asdict(x), asdict(y)] for x, y in merged.items()]).encode()
+    call_with_retries(lambda: directory.write(directory.path(COVERAGE_FILE), content))
+
+
+class SelectionHistory:
+    """The selections of all commands whose rows a view of a run directory shows."""
+
+    def __init__(self, run: RunDir):
+        self._coverages = load_coverages(run)
+        self._entries = run.scope.entries if isinstance(run, RunView) else ()
+        if self._entries and was_joined_last(run):  # Its one selection stands for all its sources.
+            self._entries = ()
+        self._is_restricted = isinstance(run, RunView) and run.is_restricted
+        self._run = run
+
+    @cached_property
+    def _stored(self) -> list[StoredSettings]:
+        """The metadata of the files, each with the data set of the command that has written it."""
+        by_part = self._run.map_part_paths(self._run.read_part_settings)
+        return list({id(stored): stored for own in by_part for stored in own}.values())
+
+    def find_selections(
+        self, fingerprints: Collection[str], list_images: Callable[[], Iterable[tuple[str, ...]]]
+    ) -> UsedSelections:
+        """Return the selections behind the rows of some fingerprints.
+
+        `list_images` returns the data set, the shard and the key of each image of those rows.
+        """
+        wanted = set(fingerprints)
+        entries = [x for x in self._entries if wanted & {*x.settings.fingerprints.values()}]
+        requested = [entry.settings.dataset for entry in entries]
+        if entries and self._is_restricted:
+            return self._combine(requested)._replace(is_one_command=True)
+        stored = [
+            x.dataset for x in self._stored if x.dataset and wanted & {*x.fingerprints.values()}
+        ]
+        used = self._combine([*stored, *requested])
+        may_change = any(selection.is_sample or selection.keys for selection in used.coverages)
+        if not entries or not (may_change or len(used.coverages) > 1):
+            return used
+        last = self._combine(requested)
+        if _request_all_images(entries, list_images()):
+            return last._replace(is_one_command=True)
+        return used._replace(has_earlier_images=last == used and not last.slices)
+
+    def _combine(self, datasets: Sequence[Mapping[str, Any]]) -> UsedSelections:
+        slices: dict[Selection, set[str]] = {}
+        for dataset in datasets:
+            slices.setdefault(Selection.read(dataset), set()).add(dataset.get("slice") or "")
+        whole = [selection for selection, own in slices.items() if "" in own]
+        kept = [x for x in slices if not any(y != x and y.includes(x) for y in whole)]
+        kept.sort(key=Selection.describe)
+        return UsedSelections(
+            {selection: self._coverages.get(selection, Coverage()) for selection in kept},
+            sorted({part for x in kept if x not in whole for part in slices[x]}),
+        )
+
+
+def _request_all_images(entries: Sequence[ScopeEntry], images: Iterable[tuple[str, ...]]) -> bool:
+    """Check whether some runs have requested each of the images."""
+    requested = {
+        (shard, key)
+        for keys_by_shard in {id(x.keys_by_shard): x.keys_by_shard for x in entries}.values()
+        for shard, keys in keys_by_shard.items()
+        for key in keys.to_pylist()
+    }
+    return all((shard, key) in requested for _, shard, key in images)

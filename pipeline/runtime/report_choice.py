@@ -1,0 +1,58 @@
+"""Remember which rows and statistics a report shows, so that renaming a method changes no number.
+
+The record is `<out>/scope/report.json`. It holds until another command computes or joins rows.
+"""
+
+import hashlib
+import json
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from dataclasses import asdict
+from typing import Any
+
+from ..core.storage import Storage
+from ..core.storage.outdated import SCOPE_FOLDER
+from ..core.storage.scope import LAST_SCOPE_FILE
+from .config.job_schemas import AggregateConfig
+
+CHOICE_FILE = f"{SCOPE_FOLDER}/report.json"
+PRESENTATION_SETTINGS = ("out", "display_names", "gallery", "tracking", "plugins", "lock")
+"""The settings of `aggregate` that change no number."""
+
+
+def record_choice(run: Storage, settings: Mapping[str, Any]) -> None:
+    """Store the settings of a report that differ from their defaults and can change a number."""
+    changed = _select_changed_settings(settings)
+    changed.pop("join", None)  # The rows have been copied.
+    record = {"settings": changed, "last_command": _hash_last_scope(run)}
+    run.write(run.path(CHOICE_FILE), json.dumps(record).encode())
+
+
+def recall_choice(settings: Mapping[str, Any], typed_names: Collection[str]) -> dict[str, Any]:
+    """Return the settings of the present report, if a command only gives methods other names.
+
+    `typed_names` are the settings on the command line, which count even with their default values.
+    """
+    chooses = _select_changed_settings(settings) or set(typed_names) & set(_get_defaults())
+    if chooses or not settings["display_names"]:
+        return {}
+    run = Storage(settings["out"])
+    record = run.read_optional_json(CHOICE_FILE, dict)
+    return record["settings"] if record.get("last_command") == _hash_last_scope(run) else {}
+
+
+def _get_defaults() -> dict[str, Any]:
+    defaults = asdict(AggregateConfig())
+    return {name: value for name, value in defaults.items() if name not in PRESENTATION_SETTINGS}
+
+
+def _select_changed_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
+    defaults = _get_defaults().items()
+    return {name: settings[name] for name, value in defaults if settings.get(name, value) != value}
+
+
+def _hash_last_scope(run: Storage) -> str:
+    with suppress(FileNotFoundError):
+        content: Any = run.fs.cat_file(run.path(LAST_SCOPE_FILE))
+        return hashlib.sha256(content).hexdigest()
+    return ""
