@@ -8,7 +8,7 @@ import json
 import os
 import shutil
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -193,9 +193,7 @@ def _prepare_model(
     given_name = "" if isinstance(model, nn.Module) else os.fspath(model)
     release = None if module is None else find_release(module)
     equal_release = release if release and release.is_equal else None
-    preprocessing = choose_preprocessing(
-        module, equal_release, stored.data_config, transform, settings
-    )
+    preprocessing = choose_preprocessing(module, release, stored, transform, settings)
     if preprocessing is None:
         return [f"model={given_name}"], None
 
@@ -206,7 +204,17 @@ def _prepare_model(
     size = preprocessing.config["input_size"]
     samples = [sample for sample, _ in examples]
     inputs_BCHW = torch.stack([x for _, x in examples]) if examples else make_example_image(size)
-    reference = Reference(samples=samples, inputs_BCHW=inputs_BCHW)
+    sources = preprocessing.sources
+    if is_open:  # Other weights do not record these values.
+        passed = {
+            argument.partition("=")[0].rpartition(".")[2] for argument in preprocessing.arguments
+        }
+        sources = {
+            key: source if source.kind == "given" else source._replace(kind="assumed")
+            for key, source in sources.items()
+            if key in passed
+        }
+    reference = Reference(samples=samples, inputs_BCHW=inputs_BCHW, sources=sources)
     if module is None or (equal_release and is_replaced):
         name = equal_release.name if equal_release else given_name
         return [f"model={name}", *preprocessing.arguments], reference
@@ -220,6 +228,7 @@ def _prepare_model(
         arguments = save_for_workers(module, adapted, output, size, release, directory)
     if not is_replaced:
         reference = compute_reference(model, adapted, samples, inputs_BCHW)
+        reference = replace(reference, sources=sources)
     return [*arguments, *preprocessing.arguments], reference
 
 

@@ -16,6 +16,7 @@ import torch
 from PIL import Image
 from torch import Tensor, nn
 
+from ..core.facts import TRANSFORM_KEY
 from ..core.system.devices import choose_device
 from ..errors import UsageError
 from ..models import OUTPUT_KINDS, ImagePreprocessor, Model, OutputKind
@@ -33,9 +34,10 @@ from ..models.transformers_utils import is_transformers_model
 from .borrowing import borrow_module, use_full_precision, use_pytorch_defaults
 from .caller_warnings import warn_caller
 from .images import InputImage
-from .modules import adapt_module, find_default_transform, get_module_class_names
+from .modules import MODULE_CONFIG, adapt_module, find_default_transform, get_module_class_names
 from .presets import build_model_component
 from .transforms import (
+    OWN_TRANSFORM,
     Transform,
     check_transform_is_deterministic,
     measure_channel_order,
@@ -234,6 +236,7 @@ def _build_model_from_module(
     if transform is None:
         transform = find_default_transform(module, _has_pil_image(images))
     uses_timm_config = transform is None and _has_timm_config(module)
+    source = MODULE_CONFIG if uses_timm_config else OWN_TRANSFORM
     if uses_timm_config:
         preprocessing = read_preprocessing(module)
         tensors = transform_images(images, ImagePreprocessor(preprocessing))
@@ -257,6 +260,9 @@ def _build_model_from_module(
         device=get_module_device(module),
         name=type(module).__name__,
         output=output,
+        sources=dict.fromkeys(
+            [*preprocessing, *([] if uses_timm_config else [TRANSFORM_KEY])], source
+        ),
         class_names=complete_class_names(get_module_class_names(module), adapted_module),
     )
     return model, tensors

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from torch import Tensor, nn
 
+from ..core.facts import Source
 from ..models import ImagePreprocessor, OutputKind, functions, transformers, transformers_utils
 from ..models.examination import examine_network
 from ..models.functions import FunctionOf, resize_for_patch_grids
@@ -15,6 +16,9 @@ from ..models.timm import read_label_names
 from ..models.torchvision import read_detector_preprocessing
 from .caller_warnings import warn_caller
 from .transforms import Transform
+
+MODULE_CONFIG = Source("assumed", "the module's pretrained_cfg")
+"""A module of timm keeps the values of its release, however it has been trained since."""
 
 
 def adapt_module(

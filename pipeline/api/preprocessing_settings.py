@@ -5,17 +5,21 @@ from typing import NamedTuple
 
 from torch import nn
 
+from ..core.facts import GIVEN, TRANSFORM_KEY, Source
 from ..errors import UsageError
+from ..models import ImagePreprocessor
 from ..models.loading import unwrap_module
-from ..models.own_network import DEFAULT_PREPROCESSING
-from ..models.settings import check_model_settings
+from ..models.own_preprocessing import DEFAULT_PREPROCESSING, remove_imagenet_crop
+from ..models.settings import advise_on_keys, check_model_settings
+from ..models.sources import describe_release
 from ..models.timm import read_preprocessing
-from ..models.transformers_utils import is_transformers_model
+from ..models.transformers_utils import IMAGE_PROCESSOR, NO_PROCESSOR, is_transformers_model
 from .caller_warnings import warn_caller
 from .data_configs import DataConfig, are_equal_values, infer_data_config
+from .dataset_objects import StoredDataset
 from .module_files import Release
-from .modules import find_default_transform
-from .transforms import Transform
+from .modules import MODULE_CONFIG, find_default_transform
+from .transforms import OWN_TRANSFORM, Transform
 
 SETTING = "model.preprocessing"
 
@@ -28,12 +32,14 @@ class Preprocessing(NamedTuple):
         arguments: The arguments that give it if they precede the caller's settings.
         transform: The caller's transform or the module's image processor, if there is one.
         changed_keys: The keys for which a setting overrides the caller's objects.
+        sources: Where each key of `config` comes from.
     """
 
     config: DataConfig
     arguments: list[str]
     transform: Transform | None
     changed_keys: list[str]
+    sources: dict[str, Source]
 
 
 def read_overrides(settings: Sequence[str]) -> DataConfig:
@@ -66,7 +72,7 @@ def find_unusual_processor(model: object) -> Transform | None:
 def choose_preprocessing(
     module: nn.Module | None,
     release: Release | None,
-    data_config: DataConfig | None,
+    stored: StoredDataset,
     transform: Transform | None,
     settings: Sequence[str],
 ) -> Preprocessing | None:
@@ -74,11 +80,13 @@ def choose_preprocessing(
 
     The result is None if neither the model nor the preprocessing comes from a Python object.
     """
+    data_config = stored.data_config
     if data_config is not None:
         overrides, own = read_overrides(settings), data_config
+        sources = _list_data_sources(stored, data_config)
     elif module is not None:
         overrides = read_overrides(settings)
-        own, transform = _read_module_config(module, overrides)
+        own, sources, transform = _read_module_config(module, release, overrides)
     else:
         return None
     changed = [
@@ -89,7 +97,9 @@ def choose_preprocessing(
     passed = own
     if data_config is None and overrides:
         # A key that repeats the loader's default would change the fingerprints of stored rows.
-        defaults = read_preprocessing(release.network) if release else DEFAULT_PREPROCESSING
+        defaults = DEFAULT_PREPROCESSING
+        if release and release.is_equal:
+            defaults = read_preprocessing(release.network)
         passed = {key: own[key] for key in own if not are_equal_values(own[key], defaults[key])}
     elif changed:
         replaced = ", ".join(f"{key}={own.get(key)} by {overrides[key]}" for key in changed)
@@ -101,26 +111,44 @@ def choose_preprocessing(
         f"{SETTING}.{key}={list(value) if isinstance(value, tuple | list) else value}"
         for key, value in passed.items()
     ]
-    return Preprocessing(own | overrides, arguments, transform, changed)
+    sources |= dict.fromkeys(overrides, GIVEN)
+    return Preprocessing(own | overrides, arguments, transform, changed, sources)
+
+
+def _list_data_sources(stored: StoredDataset, config: DataConfig) -> dict[str, Source]:
+    """Return the sources of a data config that reproduces the caller's transform or tensors."""
+    sources = dict.fromkeys(config, OWN_TRANSFORM)
+    if stored.is_transformed:
+        sources[TRANSFORM_KEY] = OWN_TRANSFORM
+    if stored.guesses_normalisation:
+        sources |= dict.fromkeys(("mean", "std"), Source("assumed", "the values of your tensors"))
+    return sources
 
 
 def _read_module_config(
-    module: nn.Module, overrides: DataConfig
-) -> tuple[DataConfig, Transform | None]:
-    """Return the preprocessing that a module of timm or transformers states, with any processor."""
+    module: nn.Module, release: Release | None, overrides: DataConfig
+) -> tuple[DataConfig, dict[str, Source], Transform | None]:
+    """Return the preprocessing that a module states or is assumed to have, and any processor."""
     if hasattr(module, "pretrained_cfg"):
-        return read_preprocessing(module), None
+        config = read_preprocessing(module)
+        source = describe_release(release.name, has_its_weights=True) if release else MODULE_CONFIG
+        return config, dict.fromkeys(config, source), None
     has_normalisation = {"mean", "std"} <= overrides.keys()
     transform = find_default_transform(module, has_pil_images=not has_normalisation)
     if config := transform and infer_data_config(transform):
-        return config, transform
+        source = NO_PROCESSOR if isinstance(transform, ImagePreprocessor) else IMAGE_PROCESSOR
+        return config, dict.fromkeys(config, source), transform
     if has_normalisation or (overrides and not is_transformers_model(module)):
+        config, sources = remove_imagenet_crop(
+            DEFAULT_PREPROCESSING | overrides, dict.fromkeys(overrides, GIVEN)
+        )
+        assumed = {key: value for key, value in config.items() if key not in overrides}
         if not has_normalisation:
             warn_caller(
                 "model: This module does not specify its normalisation, so ImageNet's is assumed. "
-                f"Pass your transform, or set {SETTING}.mean and {SETTING}.std."
+                f"Pass your transform, or {advise_on_keys(assumed)}."
             )
-        return DEFAULT_PREPROCESSING, None
+        return DEFAULT_PREPROCESSING | assumed, sources, None
     raise UsageError(
         "model: This module does not specify how its images are preprocessed. Pass "
         "transform=<the function from a PIL image to a tensor that you use for evaluation>."

@@ -7,6 +7,7 @@ from typing import Any
 
 from torch import nn
 
+from ..core.facts import GIVEN
 from ..errors import UsageError
 from . import openclip, timm_clip, transformers_encoders
 from .class_prompts import resolve_class_names, resolve_templates
@@ -15,6 +16,7 @@ from .loading import hash_weights, prepare_model
 from .model import Model
 from .prototypes import Prototypes
 from .settings import Device, OutputKind, Plugins, check_model_settings
+from .sources import OUTPUT_KEY, assign_sources
 from .tasks.embedders import Embedder
 from .text_encoders import EncoderPair, build_text_embedder
 from .text_prototypes import compute_text_prototypes, load_or_compute_prototypes
@@ -87,6 +89,8 @@ class Clip:
         if not hasattr(module, "pretrained_cfg"):
             module.pretrained_cfg = {"architecture": encoders.architecture}
         encoder_name = self.name.removeprefix(openclip.NAME_PREFIX).rstrip("/").rpartition("/")[2]
+        source = encoders.preprocessing_source
+        output_source = GIVEN if self.output else source
         model = prepare_model(
             module,
             name=self.label or f"{encoder_name}@{weights_hash[:8]}",
@@ -97,6 +101,7 @@ class Clip:
             cam_layer=cam_layer,
             output=output,
             class_names=class_names,
+            sources=assign_sources(source, self.preprocessing) | {OUTPUT_KEY: output_source},
         )
         return check_prototype_head(model, self.name) if class_names else model
 

@@ -7,6 +7,7 @@ from torch import nn
 
 from ..core.components import limits
 from ..core.components.limits import above, setting
+from ..core.facts import GIVEN, Source
 from ..errors import UsageError
 from . import openclip, timm, transformers_encoders
 from .classifier_head import split_classifier
@@ -15,6 +16,8 @@ from .loading import hash_weights, prepare_model, run_trial_forward
 from .model import Model
 from .prototypes import Prototypes, read_prototype_names, read_prototypes
 from .settings import Device, OutputKind, Plugins, check_model_settings
+from .sources import OUTPUT_KEY, assign_sources
+from .transformers_utils import IMAGE_PROCESSOR
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,7 +68,7 @@ class DualEncoder:
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
         """Load the encoder, and attach the prototypes as its head."""
         rows_KD = read_prototypes(self.prototypes)
-        encoder, preprocessing = self._load_encoder(plugins)
+        encoder, preprocessing, source = self._load_encoder(plugins)
         embedding_1D = run_trial_forward(encoder, make_example_image(preprocessing["input_size"]))
         if embedding_1D.shape[1] != rows_KD.shape[1]:
             raise UsageError(
@@ -79,7 +82,7 @@ class DualEncoder:
         if isinstance(encoder, transformers_encoders.ImageEncoder):
             # The architecture then identifies the network, independently of its directory.
             module.pretrained_cfg = encoder.pretrained_cfg
-        model = self._prepare(module, preprocessing, device, precision)
+        model = self._prepare(module, preprocessing, source, device, precision)
         if names := read_prototype_names(self.prototypes):
             model = replace(model, class_names=names)
         return check_prototype_head(model, self.name)
@@ -91,11 +94,10 @@ class DualEncoder:
 
         It returns a model whose `logits` method returns the embeddings (B, D).
         """
-        encoder, preprocessing = self._load_encoder(plugins)
-        return self._prepare(encoder, preprocessing, device, precision)
+        return self._prepare(*self._load_encoder(plugins), device, precision)
 
-    def _load_encoder(self, plugins: Plugins) -> tuple[nn.Module, dict[str, Any]]:
-        """Return the encoder, without its head if `pooled` is set, and its data config.
+    def _load_encoder(self, plugins: Plugins) -> tuple[nn.Module, dict[str, Any], Source]:
+        """Return the encoder, without its head if `pooled` is set, its data config and its source.
 
         `pooled` has no effect on an encoder of transformers. For other encoders, it raises
         UsageError if there is no single linear head to remove.
@@ -103,15 +105,15 @@ class DualEncoder:
         if transformers_encoders.is_transformers_name(self.name, self.weights, self.kwargs):
             # These encoders have no head to remove.
             encoder, preprocessing = transformers_encoders.load_image_encoder(self.name)
-            return encoder, preprocessing | dict(self.preprocessing)
+            return encoder, preprocessing | dict(self.preprocessing), IMAGE_PROCESSOR
         library = openclip if self.name.startswith(openclip.NAME_PREFIX) else timm
-        encoder = library.create_network(
+        encoder, preprocessing, source = library.load_image_encoder(
             self.name, self.weights, match=self.match, kwargs=self.kwargs, plugins=plugins
-        ).eval()
-        preprocessing = library.read_preprocessing(encoder) | dict(self.preprocessing)
+        )
+        preprocessing |= dict(self.preprocessing)
         if self.pooled:
             encoder = self._remove_head(encoder, preprocessing)
-        return encoder, preprocessing
+        return encoder, preprocessing, source
 
     def _remove_head(self, encoder: nn.Module, preprocessing: dict[str, Any]) -> nn.Module:
         """Return the encoder without its linear head. Raises UsageError if it has no such head."""
@@ -126,7 +128,12 @@ class DualEncoder:
         return body
 
     def _prepare(
-        self, module: nn.Module, preprocessing: dict[str, Any], device: Device, precision: str
+        self,
+        module: nn.Module,
+        preprocessing: dict[str, Any],
+        source: Source,
+        device: Device,
+        precision: str,
     ) -> Model:
         """Name the module after its encoder and its weights, and turn it into a `Model`."""
         weights_hash = hash_weights(module)
@@ -135,6 +142,7 @@ class DualEncoder:
         else:
             architecture = getattr(module, "pretrained_cfg", {}).get("architecture")
             encoder_name = architecture or self.name.removeprefix(openclip.NAME_PREFIX)
+        output_source = Source("assumed", "the default") if self.output == "softmax" else GIVEN
         return prepare_model(
             module,
             name=self.label or f"{encoder_name}@{weights_hash[:8]}",
@@ -144,6 +152,7 @@ class DualEncoder:
             precision=precision,
             cam_layer=self.cam_layer,
             output=self.output,
+            sources=assign_sources(source, self.preprocessing) | {OUTPUT_KEY: output_source},
         )
 
 

@@ -12,6 +12,7 @@ from PIL import Image
 from torch import Tensor, nn
 from torchvision.transforms.functional import to_tensor
 
+from ..core.facts import GIVEN
 from ..errors import UsageError
 from .examination import UnreadableInputError, examine_network
 from .layers import make_example_image
@@ -19,6 +20,7 @@ from .model import Model
 from .preprocessing import build_resize_config
 from .questions import Question, QuestionNetwork
 from .settings import Device, OutputKind, Plugins
+from .sources import OUTPUT_KEY
 
 SIDE_MULTIPLE_PX = 56
 """Grids of 7, 8 and 14 patches all divide a side that is a multiple of this length."""
@@ -142,6 +144,7 @@ class FunctionModel:
             name=self.label or self.function.rpartition(".")[2],
             weights_hash=hashlib.sha256(f"{self.function} {self.version}".encode()).hexdigest(),
             output=output,
+            sources={OUTPUT_KEY: GIVEN},
         )
 
 

@@ -13,6 +13,7 @@ from torch import Tensor, nn
 from torch.nn.parallel import DataParallel, DistributedDataParallel
 from torch.optim.swa_utils import AveragedModel
 
+from ..core.facts import GIVEN
 from ..core.system.devices import is_out_of_memory
 from ..core.system.error_messages import format_one_line
 from ..errors import UsageError
@@ -32,6 +33,7 @@ from .outputs import describe_non_finite_logits, expand_binary_logit
 from .questions import QuestionNetwork
 from .recorded_options import log_once
 from .settings import PRECISION_DTYPES, Device, OutputKind, check_class_count
+from .sources import OUTPUT_KEY, Sources
 
 logger = logging.getLogger(__name__)
 
@@ -51,6 +53,7 @@ def prepare_model(
     class_names: Sequence[str] = (),
     has_imagenet_classes: bool = False,
     is_trusted: bool = False,
+    sources: Sources | None = None,
 ) -> Model:
     """Examine and optimise a network, and move it to its device.
 
@@ -70,6 +73,8 @@ def prepare_model(
         has_imagenet_classes: Whether the weights are known to predict the ImageNet classes.
         is_trusted: Whether a library built the network and it is known to return logits. A quick
             check then replaces the full examination.
+        sources: Where the keys of `preprocessing` and `output` come from. By default, they count
+            as given.
 
     Returns:
         The model, ready for forward passes.
@@ -78,6 +83,7 @@ def prepare_model(
         UsageError: If `cam_layer` does not exist, if the network cannot read its input, or if its
             outputs are ambiguous or do not suit `output`.
     """
+    sources = ({OUTPUT_KEY: GIVEN} if output else {}) | dict(sources or {})
     module = unwrap_module(module)
     set_training_mode(module, False)
     for weight in module.parameters():
@@ -114,6 +120,7 @@ def prepare_model(
         allows_tf32=precision == "tf32",
         class_names=complete_class_names(class_names, module, logits_1K.shape[1]),
         has_imagenet_classes=has_imagenet_classes,
+        sources=sources,
     )
     _ = model.has_features  # Split the network now, and not while the first image is processed.
     return model

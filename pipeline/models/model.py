@@ -11,6 +11,7 @@ from torch import Tensor, fx, nn
 
 from ..core.compat.old_members import serve_old_members
 from ..core.components import suggest_names
+from ..core.facts import Fact, Source, describe_input
 from ..errors import UsageError
 from .classifier_head import ActivatedHead, BodyAndHead, split_classifier
 from .cpu_passes.conv_fusion import fold_and_fuse_copy
@@ -23,6 +24,7 @@ from .merged_layers import ORIGINAL_LAYERS, MergedNetwork, trace_output_use
 from .preprocessing import ImagePreprocessor
 from .questions import QuestionNetwork
 from .settings import OutputKind
+from .sources import MODEL_OBJECT, OUTPUT_KEY, describe_output
 from .tokens import TRIAL_LOCK, PlainTransformer, find_plain_transformer
 
 
@@ -48,6 +50,7 @@ class Model:
         class_names: The names by class index. Empty if the model does not provide them.
         has_imagenet_classes: Whether the weights are known to predict the 1,000 ImageNet classes.
         recorded_kwargs: The arguments of the network, such as its pooling, from its checkpoint.
+        sources: Where each key of `preprocessing` and `output` come from; see `facts`.
         fast_copy: The `FastCopy` with which searches rank their candidates, or
             None if they rank with the model itself.
         imitates_gpu: Whether a CPU gets the batches of a GPU, in order to test or measure them.
@@ -66,6 +69,7 @@ class Model:
     class_names: Sequence[str] = ()
     has_imagenet_classes: bool = False
     recorded_kwargs: dict[str, Any] = field(default_factory=dict)
+    sources: dict[str, Source] = field(default_factory=dict, repr=False, compare=False)
     fast_copy: Any = None
     imitates_gpu: bool = False
     merged_network: MergedNetwork | None = field(default=None, repr=False, compare=False)
@@ -131,6 +135,18 @@ class Model:
     def is_multi_label(self) -> bool:
         """Whether each class has a sigmoid of its own. A single logit counts as two classes."""
         return self.output == "sigmoid"
+
+    @property
+    def facts(self) -> dict[str, Fact]:
+        """The steps from an image to the input, and how the outputs are read, with their sources.
+
+        The names are those of `INPUT_FACTS` and, for a classifier, `OUTPUT_FACTS`.
+        """
+        facts = describe_input(self.preprocessing, self.sources, MODEL_OBJECT)
+        if isinstance(self.module, QuestionNetwork):
+            return facts
+        source = self.sources.get(OUTPUT_KEY)
+        return facts | describe_output(self.unmerged_module, self.output, source)
 
     def normalise(self, colour: float) -> Tensor:
         """Convert a grey level to the model's normalised pixel values.

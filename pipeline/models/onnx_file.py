@@ -36,7 +36,7 @@ class OnnxFile:
     # The model's name in rows and figures. null gives <file name>@<start of the file's hash>.
     label: str | None = None
     # Overrides of input_size, mean, std, crop_pct, crop_mode or interpolation. The default is
-    # what the file records, or else ImageNet's mean and std at 224 x 224 pixels.
+    # what the file records, or else that of model=module.
     preprocessing: dict[str, Any] = field(default_factory=dict)
     # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
     # (one number). null infers it from the outputs.
@@ -59,19 +59,21 @@ class OnnxFile:
         network = self.load_network()
         file_hash = _hash_files(Path(self.name).expanduser())
         recorded = interpret_export_metadata(self.name, network.metadata)
+        preprocessing, sources = complete_preprocessing(
+            self.name, self.preprocessing, network.input_size, recorded
+        )
         model = prepare_model(
             network,
             name=self.label or f"{Path(self.name).stem}@{file_hash[:8]}",
             weights_hash=file_hash,
-            preprocessing=complete_preprocessing(
-                self.name, self.preprocessing, network.input_size, recorded
-            ),
+            preprocessing=preprocessing,
             device=device,
             precision=precision,
             output=self.output,
             class_names=recorded.class_names,
+            sources=sources,
         )
-        recorded.announce(model, {}, self.preprocessing)
+        recorded.announce(model, {})
         return model
 
     def load_network(self) -> "OnnxNetwork":

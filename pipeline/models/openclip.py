@@ -9,6 +9,7 @@ from typing import Any
 from torch import Tensor, nn
 from torch.func import functional_call
 
+from ..core.facts import Source
 from ..core.system.error_messages import format_one_line, translate_errors
 from ..core.system.torch_state import seed_host_generator
 from ..errors import UsageError
@@ -16,6 +17,7 @@ from .downloads import load_from_hub
 from .layers import replace_submodule
 from .loading import hash_weights
 from .settings import Plugins
+from .sources import describe_release
 from .text_encoders import EncoderPair, TextEncoder
 from .weight_files.cached_releases import create_cached_clip_model, load_cached_clip_tokenizer
 from .weight_files.weight_matching import load_matching_weights
@@ -49,6 +51,24 @@ def create_network(name: str, weights: str, **options: Any) -> nn.Module:
     Its output is in the joint embedding space of images and texts.
     """
     return create_clip_model(name, weights, **options).visual
+
+
+def load_image_encoder(
+    name: str, weights: str, **options: Any
+) -> tuple[nn.Module, dict[str, Any], Source]:
+    """Return a result of `create_network` in eval mode, its data config and its source."""
+    encoder = create_network(name, weights, **options).eval()
+    return encoder, read_preprocessing(encoder), _find_preprocessing_source(name, weights)
+
+
+def _find_preprocessing_source(name: str, weights: str) -> Source:
+    """Return the source of a data config. A checkpoint gets the defaults, whatever its release."""
+    model_name = name.removeprefix(NAME_PREFIX)
+    if model_name.startswith(REPOSITORY_SCHEMES):
+        return Source("recorded", "the model's open_clip_config.json")
+    if weights in import_open_clip(name).list_pretrained_tags_by_model(model_name):
+        return describe_release(f"{model_name} {weights}", has_its_weights=True)
+    return Source("assumed", "the defaults of open_clip")
 
 
 def create_clip_model(
@@ -156,6 +176,7 @@ def load_encoder_pair(
     return EncoderPair(
         image_encoder=image_encoder,
         preprocessing=read_preprocessing(image_encoder),
+        preprocessing_source=_find_preprocessing_source(name, weights),
         is_siglip=text_encoder.bias is not None,
         text_cache_key=[version("open_clip_torch"), name, text_encoder.activation, text_hash],
         architecture=architecture or name.removeprefix(NAME_PREFIX),

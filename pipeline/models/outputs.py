@@ -232,7 +232,7 @@ def _choose_conversion_steps(
             steps.append(invert_sigmoid)
         else:
             _check_probabilities_sum(float(outputs_IK[0].sum()) / scale, operation_names, rounding)
-            steps.append(_invert_softmax)
+            steps.append(invert_softmax)
     if n_outputs == 1:
         steps.append(expand_binary_logit)
     return steps
@@ -314,7 +314,7 @@ def invert_sigmoid(probability_BK: Tensor) -> Tensor:
     return probability_BK.logit(1e-7)
 
 
-def _invert_softmax(probability_BK: Tensor) -> Tensor:
+def invert_softmax(probability_BK: Tensor) -> Tensor:
     """Return finite logits whose softmax is the probabilities."""
     return probability_BK.clamp_min(MIN_PROBABILITY).log()
 

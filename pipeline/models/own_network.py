@@ -6,31 +6,25 @@ from pathlib import Path
 from typing import Any
 
 import torch
-from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD
 from torch import nn
 
+from ..core.facts import GIVEN, Source
 from ..core.system.error_messages import translate_errors
 from ..core.system.torch_state import seed_host_generator
 from ..errors import UsageError
 from .functions import import_plugin_callable
 from .loading import hash_weights, prepare_model
 from .model import Model
+from .own_preprocessing import DEFAULT_PREPROCESSING, remove_imagenet_crop
 from .recorded_options import TRAINING_ARGUMENT, RecordedOptions, mark_architecture
 from .settings import Device, OutputKind, Plugins, check_model_settings
+from .sources import describe_release
 from .weight_files.checkpoint_copies import CheckpointCopy
 from .weight_files.loading_code import format_call
+from .weight_files.release_files import find_file_release
 from .weight_files.weight_matching import WeightsMismatchError, load_matching_weights
 from .weight_files.weights import read_weights
 
-DEFAULT_PREPROCESSING = {
-    "input_size": (3, 224, 224),
-    "interpolation": "bilinear",
-    "mean": IMAGENET_DEFAULT_MEAN,
-    "std": IMAGENET_DEFAULT_STD,
-    "crop_pct": 0.875,
-    "crop_mode": "center",
-}
-"""The standard ImageNet preprocessing, which most other datasets are trained with too."""
 CLASS_COUNT_ARGUMENTS = ("num_classes", "n_classes", "nb_classes", "num_labels", "classes")
 """The names of an argument that is set to the number of classes of a checkpoint's head."""
 
@@ -53,7 +47,8 @@ class OwnNetwork:
     # Keyword arguments for the class or function, such as {classes: 7}.
     kwargs: dict[str, Any] = field(default_factory=dict)
     # Overrides of input_size, mean, std, crop_pct, crop_mode or interpolation. The default is
-    # 224 x 224 pixels with ImageNet's mean and std.
+    # ImageNet's centre crop of 224 x 224 pixels, with its mean and std. At any other input_size,
+    # the whole image is resized.
     preprocessing: dict[str, Any] = field(default_factory=dict)
     # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
     # (one number). null infers it from the outputs.
@@ -72,21 +67,21 @@ class OwnNetwork:
         module, _ = self._create_network_with_weights(plugins, kwargs)
         variant = {key: value for key, value in kwargs.items() if key not in CLASS_COUNT_ARGUMENTS}
         mark_architecture(module, self.name, variant)
-        size = self.preprocessing.get("input_size") or (recorded.n_channels or 3, 224, 224)
-        preprocessing = recorded.update_preprocessing(DEFAULT_PREPROCESSING | {"input_size": size})
+        preprocessing, sources = self._complete_preprocessing(recorded)
         weights_hash = hash_weights(module)
         model = prepare_model(
             module,
             name=self.label or f"{self.name.rpartition('.')[2]}@{weights_hash[:8]}",
             weights_hash=weights_hash,
-            preprocessing=preprocessing | dict(self.preprocessing),
+            preprocessing=preprocessing,
             device=device,
             precision=precision,
             cam_layer=self.cam_layer,
             output=self.output,
             class_names=recorded.class_names,
+            sources=sources,
         )
-        recorded.announce(model, kwargs, self.preprocessing)
+        recorded.announce(model, kwargs)
         model.recorded_kwargs.update(variant)
         return model
 
@@ -116,6 +111,25 @@ class OwnNetwork:
         _, inferred_kwargs = self._create_network_with_weights(plugins)
         create = format_call(self.name, **self.kwargs, **inferred_kwargs)
         return f"import {self.name.rpartition('.')[0]}; network = {create}; {load_state}"
+
+    def _complete_preprocessing(
+        self, recorded: RecordedOptions
+    ) -> tuple[dict[str, Any], dict[str, Source]]:
+        """Return the data config and the source of each of its keys."""
+        return remove_imagenet_crop(*self._collect_preprocessing(recorded))
+
+    def _collect_preprocessing(
+        self, recorded: RecordedOptions
+    ) -> tuple[dict[str, Any], dict[str, Source]]:
+        """Return ImageNet's data config with all that is known, and the sources of the latter."""
+        size = self.preprocessing.get("input_size") or (recorded.n_channels or 3, 224, 224)
+        config, sources = DEFAULT_PREPROCESSING | {"input_size": size}, {}
+        if size[0] == 3 and (release := find_file_release(self.weights)):
+            released = release.read_preprocessing()
+            config |= released
+            sources = dict.fromkeys(released, describe_release(release.name, has_its_weights=True))
+        sources |= {**recorded.list_sources(size[0]), **dict.fromkeys(self.preprocessing, GIVEN)}
+        return recorded.update_preprocessing(config) | dict(self.preprocessing), sources
 
     def _create_network_with_weights(
         self, plugins: Plugins, kwargs: dict[str, Any] | None = None

@@ -16,6 +16,7 @@ from ..core.components.user_code.pickling import (
     ClassKeepingPickler,
     _fill_new_class,  # noqa: F401  The modules that earlier releases saved look for it here.
 )
+from ..core.facts import Source
 from ..core.system.error_messages import translate_errors
 from ..core.system.files import write_atomically
 from ..errors import UsageError
@@ -24,9 +25,11 @@ from .loading import complete_class_names, hash_weights, set_training_mode
 from .loose_state import move_loose_state
 from .model import Model
 from .own_network import OwnNetwork
+from .own_preprocessing import IMAGENET_DEFAULTS
 from .recorded_options import RecordedOptions
 from .saved_program import PROGRAM_PLUGIN
 from .settings import Device, Plugins
+from .sources import assign_sources
 from .weight_files.loading_code import format_call
 from .weight_files.weight_matching import WeightsMismatchError
 
@@ -68,6 +71,13 @@ class PickledNetwork(OwnNetwork):
         """Return a line of Python that opens the saved module and then runs `load_state`."""
         create = format_call("torch.load", self.name, weights_only=False)
         return f"import torch; network = {create}; {load_state.removeprefix('import torch; ')}"
+
+    def _complete_preprocessing(
+        self, recorded: RecordedOptions
+    ) -> tuple[dict[str, Any], dict[str, Source]]:
+        """Keep ImageNet's crop, because the call that saved the module omits keys that equal it."""
+        config, known = self._collect_preprocessing(recorded)
+        return config, assign_sources(IMAGENET_DEFAULTS, known=known)
 
     def _create_network(self, plugins: Plugins, /, **inferred_kwargs: Any) -> nn.Module:
         """Open the file, or raise UsageError if it is not trusted or cannot be read."""

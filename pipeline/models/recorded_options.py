@@ -19,6 +19,7 @@ from ..core.system.training_files import ARCHITECTURE_KEYS, read_options_beside,
 from .image_processors import compute_crop_pct
 from .model import Model
 from .preprocessing import NO_ANTIALIAS
+from .sources import CHECKPOINT, Sources
 from .transformers_utils import drop_placeholder_names
 from .weight_files.checkpoint_entries import is_readable, iter_sections, read_checkpoint_entries
 from .weight_files.weights import split_source
@@ -139,8 +140,12 @@ class RecordedOptions:
         changed = {key: value for key, value in recorded.items() if value != defaults.get(key)}
         return {**defaults, **changed}
 
-    def announce(self, model: Model, kwargs: Mapping[str, Any], given: Mapping[str, Any]) -> None:
-        """Log the options that a model got. `given` is the setting `model.preprocessing`."""
+    def list_sources(self, n_channels: int) -> Sources:
+        """Return the source of each recorded key of a data config."""
+        return dict.fromkeys(self._read_preprocessing(n_channels), CHECKPOINT)
+
+    def announce(self, model: Model, kwargs: Mapping[str, Any]) -> None:
+        """Log the recorded options that a model got, and those that the settings override."""
         used = {
             key: tuple(value) if isinstance(value, list) else value
             for key, value in model.preprocessing.items()
@@ -148,7 +153,9 @@ class RecordedOptions:
         recorded = self._read_preprocessing(used["input_size"][0])
         overridden = {key: value for key, value in recorded.items() if used[key] != value}
         applied = {**kwargs, **{key: used[key] for key in recorded if key not in overridden}}
-        assumed = {key: value for key, value in used.items() if key not in {*recorded, *given}}
+        assumed = {
+            key: value for key, value in used.items() if model.sources[key].kind == "assumed"
+        }
         if self.class_names and self.class_names == list(model.class_names):
             applied["classes"] = (
                 f"({', '.join(self.class_names[:5])}{', ...' * (model.n_classes > 5)})"

@@ -11,6 +11,7 @@ import torch
 from torch import nn
 from torch.export.passes import move_to_device_pass
 
+from ..core.facts import GIVEN, Source
 from ..core.system.error_messages import translate_errors
 from ..core.system.torch_files import detect_torch_file_kind
 from ..errors import UsageError
@@ -18,14 +19,15 @@ from .export_metadata import interpret_export_metadata, read_program_metadata
 from .exported import ExportedNetwork
 from .loading import prepare_model
 from .model import Model
-from .own_network import DEFAULT_PREPROCESSING
+from .own_preprocessing import DEFAULT_PREPROCESSING, remove_imagenet_crop
 from .recorded_options import RecordedOptions
-from .settings import Device, OutputKind, Plugins, check_model_settings
+from .settings import Device, OutputKind, Plugins, advise_on_keys, check_model_settings
 
 logger = logging.getLogger(__name__)
 
 PROGRAM_PLUGIN = "torch"
 """The entry of `plugins` that allows a saved program to be loaded."""
+SAVED_FILE = Source("recorded", "the model's file")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -41,7 +43,7 @@ class SavedProgram:
     # The model's name in rows and figures. null gives <file name>@<start of the file's hash>.
     label: str | None = None
     # Overrides of input_size, mean, std, crop_pct, crop_mode or interpolation. The default is
-    # what the file records, or else ImageNet's mean and std at 224 x 224 pixels.
+    # what the file records, or else that of model=module.
     preprocessing: dict[str, Any] = field(default_factory=dict)
     # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
     # (one number). null infers it from the outputs.
@@ -68,19 +70,21 @@ class SavedProgram:
         network.pretrained_cfg = {"architecture": "saved program"}
         input_size = network.input_size if isinstance(network, ExportedNetwork) else None
         recorded = interpret_export_metadata(self.name, read_program_metadata(self._path))
+        preprocessing, sources = complete_preprocessing(
+            self.name, self.preprocessing, input_size, recorded
+        )
         model = prepare_model(
             network,
             name=self.label or f"{Path(self.name).stem}@{file_hash[:8]}",
             weights_hash=file_hash,
-            preprocessing=complete_preprocessing(
-                self.name, self.preprocessing, input_size, recorded
-            ),
+            preprocessing=preprocessing,
             device=device,
             precision=precision,
             output=self.output,
             class_names=recorded.class_names,
+            sources=sources,
         )
-        recorded.announce(model, {}, self.preprocessing)
+        recorded.announce(model, {})
         return model
 
     def load_network(self, device: Device = "cpu") -> nn.Module:
@@ -116,8 +120,8 @@ def complete_preprocessing(
     overrides: dict[str, Any],
     input_size: tuple[int, ...] | None,
     recorded: RecordedOptions,
-) -> dict[str, Any]:
-    """Complete the preprocessing of a saved network, and warn if its normalisation is assumed.
+) -> tuple[dict[str, Any], dict[str, Source]]:
+    """Return a saved network's data config and its sources, and warn if the mean is assumed.
 
     `input_size` is the size (C, H, W) of the graph's input, in which 0 stands for any length.
     """
@@ -132,13 +136,19 @@ def complete_preprocessing(
         for key in ("mean", "std"):
             preprocessing[key] = (round(sum(preprocessing[key]) / 3, 6),) * n_channels
     known = recorded.update_preprocessing({"input_size": size}) | {"input_size": size} | overrides
-    preprocessing |= known
+    sources = dict.fromkeys(recorded.list_sources(size[0]), SAVED_FILE)
+    if input_size and all(input_size[1:]):
+        sources["input_size"] = SAVED_FILE
+    sources |= dict.fromkeys(overrides, GIVEN)
+    preprocessing, sources = remove_imagenet_crop(preprocessing | known, sources)
     if "mean" not in known:
         logger.warning(
-            "model=%s: The file does not record its preprocessing, so images are cropped to "
+            "model=%s: The file does not record its preprocessing, so images are %s to "
             "%d x %d pixels and normalised with ImageNet's mean and std. If the network was "
-            "trained differently, set model.preprocessing, or pass `transform` in Python.",
+            "trained differently, %s, or pass `transform` in Python.",
             path,
+            "stretched" if preprocessing["crop_mode"] == "squash" else "cropped",
             *preprocessing["input_size"][1:],
+            advise_on_keys([key for key, source in sources.items() if source.kind == "assumed"]),
         )
-    return preprocessing
+    return preprocessing, sources

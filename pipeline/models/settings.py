@@ -6,6 +6,7 @@ from typing import Any, Literal, get_args
 
 import torch
 
+from ..core.facts import GIVEN, Source
 from ..errors import UsageError
 from .preprocessing import CHANNELS_KEY, PREPROCESSING_KEYS
 
@@ -41,6 +42,12 @@ def check_model_settings(
             f"model.preprocessing: The keys {sorted(unknown_keys)} are unknown. The valid keys are "
             f"{', '.join(PREPROCESSING_KEYS)}, {CHANNELS_KEY}."
         )
+
+
+def advise_on_keys(keys: Collection[str]) -> str:
+    """Return a clause that asks for each of these keys of `model.preprocessing`."""
+    *others, last = (f"model.preprocessing.{key}" for key in keys)
+    return f"set {', '.join(others)}{' and ' if others else ''}{last}"
 
 
 def check_class_count(count: Any, output: str = "softmax", *, is_setting: bool = False) -> None:
@@ -105,3 +112,7 @@ class ArchitectureSettings:
     def __post_init__(self):
         check_model_settings(match=self.match, preprocessing=self.preprocessing, output=self.output)
         check_class_count(self.kwargs.get("num_classes"), self.output, is_setting=True)
+
+    def choose_output_source(self, weights_source: Source) -> Source:
+        """Return the source of `output`. A release has a softmax, which is also the default."""
+        return weights_source if self.output == "softmax" else GIVEN

@@ -9,6 +9,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import normalize
 
+from ..core.facts import Source
 from ..core.system.progress_bars import open_progress_bar
 from .settings import Device
 
@@ -66,6 +67,7 @@ class EncoderPair:
     Attributes:
         image_encoder: Maps normalised images to embeddings.
         preprocessing: The timm data config of the image encoder.
+        preprocessing_source: Where that data config comes from.
         is_siglip: Whether the encoders were trained with a sigmoid loss.
         text_cache_key: JSON-serialisable values that identify the text encoder without loading it.
         architecture: Identifies the image encoder's computation in fingerprints.
@@ -74,6 +76,7 @@ class EncoderPair:
 
     image_encoder: nn.Module
     preprocessing: dict[str, Any]
+    preprocessing_source: Source
     is_siglip: bool
     text_cache_key: Any
     architecture: str

@@ -5,7 +5,7 @@ import shutil
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from difflib import get_close_matches
-from functools import partial
+from functools import cached_property, partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -17,6 +17,7 @@ from timm.data import resolve_model_data_config
 from timm.layers.space_to_depth import SpaceToDepth
 from torch import nn
 
+from ..core.facts import GIVEN, Source
 from ..core.system.error_messages import end_sentence, format_one_line
 from ..core.system.torch_state import seed_host_generator
 from ..errors import UsageError
@@ -31,12 +32,14 @@ from .settings import (
     Plugins,
     check_class_count,
 )
+from .sources import OUTPUT_KEY, assign_sources, describe_release
 from .timm_options import SHAPE_ARGUMENTS, find_recorded_release, read_recorded_kwargs
 from .transformers_utils import drop_placeholder_names
 from .weight_files.adapters import Adapter
 from .weight_files.cached_releases import create_cached_timm_model
 from .weight_files.checkpoint_copies import CheckpointCopy
 from .weight_files.loading_code import format_call
+from .weight_files.release_files import HUB_WEIGHTS_FILES, FileRelease, find_file_release
 from .weight_files.releases import N_IMAGENET_CLASSES
 from .weight_files.weight_matching import (
     WeightsMismatchError,
@@ -47,7 +50,6 @@ from .weight_files.weights import WEIGHT_PACKAGES, read_weights
 
 logger = logging.getLogger(__name__)
 
-HUB_WEIGHTS_FILES = ("model.safetensors", "pytorch_model.bin")
 UNMARKED_QUICKGELU_RELEASES = ("vit_base_patch16_clip_224.dfn2b",)
 """Releases that were trained with QuickGELU, although timm has no QuickGELU entry for them."""
 
@@ -69,12 +71,17 @@ class TimmModel(ArchitectureSettings):
         module: Any = self._create_network(name, kwargs, plugins)
         check_class_count(getattr(module, "num_classes", None), self.output)
         knows_mean = "mean" in self.preprocessing or recorded.find_typed(["mean"], object)
-        if name == self.name and not knows_mean:
+        if name == self.name and not (knows_mean or self._file_release):
             _warn_if_normalisation_is_ambiguous(name, self.weights)
-        defaults = read_preprocessing(module)
+        defaults = read_preprocessing(module, self._file_release)
         preprocessing = recorded.update_preprocessing(defaults)
         if "img_size" in self.kwargs and module.pretrained_cfg.get("fixed_input_size"):
             preprocessing["input_size"] = defaults["input_size"]
+        source = find_preprocessing_source(module, self.name, self.weights)
+        known = recorded.list_sources(defaults["input_size"][0])
+        sources = assign_sources(
+            source, self.preprocessing, _list_adapted_keys(module, self.kwargs, known)
+        )
         weights_hash = hash_weights(module)
         label = self.label or self._build_default_label(module, weights_hash)
         has_imagenet_classes = self.has_imagenet_classes(module)
@@ -92,8 +99,9 @@ class TimmModel(ArchitectureSettings):
             class_names=recorded.class_names or read_label_names(module),
             has_imagenet_classes=has_imagenet_classes,
             is_trusted=type(module).__module__.startswith("timm."),
+            sources=sources | {OUTPUT_KEY: self.choose_output_source(source)},
         )
-        recorded.announce(model, kwargs, self.preprocessing)
+        recorded.announce(model, kwargs)
         model.recorded_kwargs.update(kwargs)
         return model
 
@@ -143,6 +151,11 @@ class TimmModel(ArchitectureSettings):
         create = format_call("timm.create_model", name, **kwargs)
         return f"import timm; network = {create}; {load_state}"
 
+    @cached_property
+    def _file_release(self) -> FileRelease | None:
+        """The release whose file `weights` is."""
+        return find_release_of_file(self.name, self.weights)
+
     def _read_options(self) -> tuple[str, RecordedOptions, dict[str, Any]]:
         """Return the release, the checkpoint's options, and the arguments that these add."""
         name = self.name.removeprefix("timm/")
@@ -171,6 +184,8 @@ class TimmModel(ArchitectureSettings):
     def _choose_file_stem(self, network: Any) -> str:
         """Name saved weights so that they get the classes and the preprocessing of the original."""
         config = network.pretrained_cfg
+        if (release := self._file_release) and release.torchvision_weights:
+            return Path(release.torchvision_weights.url).stem
         if config.get("tag") and self.has_imagenet_classes(network):
             return f"{config['architecture']}.{config['tag']}"
         name = self.name.removeprefix("timm/")
@@ -180,7 +195,7 @@ class TimmModel(ArchitectureSettings):
     def has_imagenet_classes(self, module: Any) -> bool:
         """Return whether the weights are those of an ImageNet release, or random ones in its place.
 
-        A file counts only under the exact name of a release. A directory or repository outside
+        A file counts only if `find_file_release` recognises it. A directory or repository outside
         timm's own counts if its configuration names a release, and a message says so.
         """
         config = module.pretrained_cfg
@@ -193,7 +208,8 @@ class TimmModel(ArchitectureSettings):
         elif self.weights.startswith("package:"):
             return self.weights.removeprefix("package:") in WEIGHT_PACKAGES
         elif self.weights not in ("hub", "random"):
-            return _is_release_file(config, Path(self.weights))
+            release = find_file_release(self.weights, config["architecture"])
+            return release is not None and release.n_classes == N_IMAGENET_CLASSES
         if ":" not in self.name or self.name.partition(":")[2].startswith("timm/"):
             return True
         release = f"{config['architecture']}.{config.get('tag')}"
@@ -291,6 +307,16 @@ def create_network(
     return module
 
 
+def load_image_encoder(
+    name: str, weights: str, **options: Any
+) -> tuple[nn.Module, dict[str, Any], Source]:
+    """Return a result of `create_network` in eval mode, its data config and its source."""
+    release = find_release_of_file(name, weights)
+    encoder = create_network((release and release.timm_name) or name, weights, **options).eval()
+    source = find_preprocessing_source(encoder, name, weights)
+    return encoder, read_preprocessing(encoder, release), source
+
+
 def _build_file_loader(source: str, match: str, plugins: Plugins) -> Callable[[Any], None]:
     """Read a checkpoint, and return a function that loads it into a network of timm."""
     state = read_weights(source, plugins)
@@ -330,18 +356,6 @@ def _infer_class_count(module: Any, error: WeightsMismatchError) -> int | None:
         return error.infer_class_count(module.num_classes)
     head_shape = error.file_shapes.get(f"{module.pretrained_cfg.get('classifier')}.weight")
     return head_shape[0] if head_shape else None
-
-
-def _is_release_file(config: Mapping[str, Any], path: Path) -> bool:
-    """Return whether a file has the published name of an ImageNet release of this network."""
-    for release in timm.list_pretrained(f"{config['architecture']}.*"):
-        release_config: Any = timm.get_pretrained_cfg(release)
-        is_hub_file = path.name in HUB_WEIGHTS_FILES and any(
-            part in (release, f"models--timm--{release}") for part in path.parts
-        )
-        if is_hub_file or path.stem == release or path.name == Path(release_config.url or "").name:
-            return release_config.num_classes == N_IMAGENET_CLASSES
-    return False
 
 
 def read_label_names(module: Any) -> list[str]:
@@ -398,12 +412,15 @@ def _describe_creation_error(
     return f"model.name={name!r}, model.weights={source}: {cause} {fix}"
 
 
-def read_preprocessing(module: nn.Module) -> dict[str, Any]:
+def read_preprocessing(module: nn.Module, release: FileRelease | None = None) -> dict[str, Any]:
     """Return timm's data config, corrected for the size and channels that a network was built for.
 
     If the release has another number of channels, each channel gets its average mean and std.
+    `release` is the release whose file the network has loaded.
     """
     config = resolve_model_data_config(module)
+    if release and release.torchvision_weights:  # timm records the size of their training.
+        config |= release.read_preprocessing()
     release_channels, *release_hw = config["input_size"]
     channels = _read_input_channels(module, release_channels)
     if channels != len(config["mean"]):
@@ -412,6 +429,31 @@ def read_preprocessing(module: nn.Module) -> dict[str, Any]:
             config[key] = (average,) * channels
     config["input_size"] = (channels, *_read_input_hw(module, release_hw))
     return {key: config[key] for key in PREPROCESSING_KEYS}
+
+
+def find_preprocessing_source(module: Any, name: str, weights: str) -> Source:
+    """Return the source of the data config of a network that was built from these settings."""
+    if release := find_release_of_file(name, weights):
+        return describe_release(release.name, has_its_weights=True)
+    config = module.pretrained_cfg
+    has_its_weights = weights in ("hub", "random", *(f"package:{x}" for x in WEIGHT_PACKAGES))
+    if ":" in name:
+        return Source("recorded" if has_its_weights else "assumed", "the model's config.json")
+    release_name = ".".join(filter(None, (config["architecture"], config.get("tag"))))
+    return describe_release(release_name, has_its_weights=has_its_weights)
+
+
+def _list_adapted_keys(
+    module: Any, kwargs: Mapping[str, Any], recorded: Mapping[str, Source]
+) -> dict[str, Source]:
+    """Add the sources of the keys that `read_preprocessing` adapts to the user's `kwargs`."""
+    config, sources = module.pretrained_cfg, dict(recorded)
+    if _read_input_channels(module, config["input_size"][0]) != len(config["mean"]):
+        averaged = Source("assumed", "the release's average over its channels")
+        sources = dict.fromkeys(("mean", "std"), averaged) | sources
+    if "img_size" in kwargs and config.get("fixed_input_size"):
+        sources["input_size"] = GIVEN
+    return sources
 
 
 def _read_input_hw(module: Any, release_hw: list[int]) -> Any:
@@ -443,21 +485,26 @@ def _read_input_channels(module: Any, release_channels: int) -> int:
     return channels
 
 
-def find_release_name(name: str, weights: str) -> str:
-    """Recognise a downloaded release by its file path, so that its own mean and std are used.
+def find_release_of_file(name: str, weights: str) -> FileRelease | None:
+    """Return the release of a name's architecture whose file `weights` is, whatever the tag is."""
+    architecture = name.rpartition("/")[2].partition("@")[0].partition(".")[0]
+    is_own_repository = ":" in name and not name.partition(":")[2].startswith("timm/")
+    return None if is_own_repository else find_file_release(weights, architecture)
 
-    It returns the release, such as `resnet18.a1_in1k`, if `name` is only an architecture and the
-    path identifies one of its releases, and otherwise `name`.
+
+def find_release_name(name: str, weights: str) -> str:
+    """Return the release whose preprocessing the weights get, such as `resnet18.a1_in1k`.
+
+    A release's own file overrules the tag of `name`. Any other path that contains the name of a
+    release completes a bare architecture.
     """
+    if (release := find_release_of_file(name, weights)) and release.timm_name:
+        return release.timm_name
     is_path = "/" in weights or "." in weights
     if not is_path or not _is_architecture_only(name):
         return name
-    path = Path(weights)
-    for release in timm.list_pretrained(f"{name}.*"):
-        url: Any = getattr(timm.get_pretrained_cfg(release), "url", None)
-        if release in path.as_posix() or (url and Path(url).name == path.name):
-            return release
-    return name
+    path = Path(weights).as_posix()
+    return next((x for x in timm.list_pretrained(f"{name}.*") if x in path), name)
 
 
 def _is_architecture_only(name: str) -> bool:

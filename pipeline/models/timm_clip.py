@@ -15,6 +15,7 @@ from . import timm as timm_models
 from .layers import make_example_image
 from .loading import run_trial_forward
 from .settings import Plugins
+from .sources import describe_release
 from .text_encoders import EncoderPair, TextEncoder
 
 OPEN_CLIP_RELEASES = {
@@ -91,6 +92,7 @@ def pair_with_text_encoder(image_encoder: Any, error_prefix: str) -> EncoderPair
     return EncoderPair(
         image_encoder=image_encoder,
         preprocessing=preprocessing,
+        preprocessing_source=describe_release(f"{model_name} {tag}", has_its_weights=True),
         is_siglip=model_config.get("init_logit_bias") is not None,
         text_cache_key=["open_clip", version("open_clip_torch"), model_name, tag],
         architecture=timm_config["architecture"],

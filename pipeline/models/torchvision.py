@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 from difflib import get_close_matches
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -28,18 +29,23 @@ from .settings import (
     Device,
     Plugins,
 )
+from .sources import FIXED_SIZE, OUTPUT_KEY, assign_sources, describe_release
 from .tasks.segmenters import Segmenter
 from .tasks.torchvision_detectors import TorchvisionDetector
 from .weight_files.checkpoint_copies import CheckpointCopy
 from .weight_files.loading_code import format_call
+from .weight_files.release_files import (
+    RENORMALISING_NETWORKS,
+    FileRelease,
+    find_file_release,
+    read_torchvision_preprocessing,
+)
 from .weight_files.releases import N_IMAGENET_CLASSES
 from .weight_files.weight_matching import WeightsMismatchError, load_matching_weights
 from .weight_files.weights import read_weights
 
 logger = logging.getLogger(__name__)
 
-RENORMALISING_NETWORKS = ("googlenet", "inception_v3")
-"""Networks whose releases convert their input to TensorFlow's normalisation internally."""
 ZERO_EPSILON_RELEASES = [
     f"{detector}_resnet50_fpn.COCO_V1"
     for detector in ("fasterrcnn", "keypointrcnn", "maskrcnn", "retinanet")
@@ -83,8 +89,18 @@ class TorchvisionModel(ArchitectureSettings):
         weights_hash = hash_weights(network)
         module = self._wrap_for_task(network)
         preprocessing = _read_release_preprocessing(release or closest_release, module)
+        has_release = bool(release or file_release or self.weights == "random")
+        release_name = f"{self.name}.{(release or closest_release).name}"
+        if (timm_release := self._file_release) and not file_release:
+            has_release, release_name = True, timm_release.name
+            preprocessing |= timm_release.read_preprocessing()
+        source = describe_release(release_name, has_its_weights=has_release)
         is_classifier = not isinstance(module, QuestionNetwork)
         recorded = RecordedOptions.read(self.weights if is_classifier else None, self.name)
+        known = recorded.list_sources(preprocessing["input_size"][0])
+        if not is_classifier:
+            known = dict.fromkeys(("input_size", "crop_mode"), FIXED_SIZE)
+        sources = assign_sources(source, self.preprocessing, known)
         model = prepare_model(
             module,
             name=self.label or self._build_default_label(release, weights_hash),
@@ -96,13 +112,10 @@ class TorchvisionModel(ArchitectureSettings):
             output=self.output,
             class_names=recorded.class_names
             or self._read_class_names(module, closest_release, n_classes),
-            has_imagenet_classes=(
-                is_classifier
-                and n_classes == N_IMAGENET_CLASSES
-                and bool(release or file_release or self.weights == "random")
-            ),
+            has_imagenet_classes=is_classifier and n_classes == N_IMAGENET_CLASSES and has_release,
+            sources=sources | {OUTPUT_KEY: self.choose_output_source(source)},
         )
-        recorded.announce(model, {}, self.preprocessing)
+        recorded.announce(model, {})
         return model
 
     def load_network(self, plugins: Plugins = ()) -> nn.Module:
@@ -144,14 +157,22 @@ class TorchvisionModel(ArchitectureSettings):
     def _choose_file_stem(self) -> str:
         """Name saved weights after the release that they come from, if there is one."""
         release = next(filter(None, self._find_releases()), None)
-        return Path(release.url).stem if release else "weights"
+        if release:
+            return Path(release.url).stem
+        return self._file_release.name if self._file_release else "weights"
+
+    @cached_property
+    def _file_release(self) -> FileRelease | None:
+        """The classifier's release, of either library, whose file `weights` is."""
+        return find_file_release(self.weights, self.name)
 
     def _find_releases(self) -> tuple[Any, Any]:
         """Return the release that `weights` names, and the release whose file it is, or None."""
         releases: Any = get_model_weights(self.name)
         is_default = self.weights == "default"
         release = releases.DEFAULT if is_default else releases.__members__.get(self.weights)
-        # A release that was downloaded by hand is recognised by its file name.
+        if self._file_release:
+            return release, self._file_release.torchvision_weights
         file_name = Path(self.weights).name
         return release, next((item for item in releases if Path(item.url).name == file_name), None)
 
@@ -166,6 +187,8 @@ class TorchvisionModel(ArchitectureSettings):
             return self._create_network(release), n_classes
         state = read_weights(self.weights, plugins)
         inferred_kwargs = self._infer_inception_kwargs(state)
+        if self.name.startswith("vit_") and (file_release := self._find_releases()[1]):
+            inferred_kwargs["image_size"] = file_release.meta["min_size"][0]
         if any("aux_classifier." in name for name in state):
             inferred_kwargs["aux_loss"] = True
         network = self._create_network(None, inferred_kwargs)
@@ -273,22 +296,12 @@ def _read_release_preprocessing(
     """
     if isinstance(module, TorchvisionDetector):
         return read_detector_preprocessing(module.network)
+    if not isinstance(module, Segmenter):
+        return read_torchvision_preprocessing(release)
     preset: Any = release.transforms()
-    (resize_side,) = preset.resize_size
-    if isinstance(module, Segmenter):
-        crop_side = resize_side
-        crop_mode = "squash"
-    else:
-        (crop_side,) = preset.crop_size
-        crop_mode = "center"
-    return {
-        "input_size": (3, crop_side, crop_side),
-        "interpolation": preset.interpolation.value,
-        "mean": tuple(preset.mean),
-        "std": tuple(preset.std),
-        "crop_pct": crop_side / resize_side,
-        "crop_mode": crop_mode,
-    }
+    (side,) = preset.resize_size
+    config = build_resize_config((3, side, side), interpolation=preset.interpolation.value)
+    return config | {"mean": tuple(preset.mean), "std": tuple(preset.std)}
 
 
 def read_detector_preprocessing(network: Any) -> dict[str, Any]:

@@ -12,6 +12,7 @@ from typing import Any
 import torch
 from torch import nn
 
+from ..core.facts import GIVEN, Source
 from ..core.system.devices import has_fast_bfloat16
 from ..core.system.error_messages import end_sentence, format_one_line
 from ..core.system.torch_state import seed_host_generator
@@ -22,9 +23,12 @@ from .loading import hash_weights, prepare_model
 from .model import Model
 from .preprocessing import PREPROCESSING_KEYS
 from .recorded_options import RecordedOptions
-from .settings import Device, OutputKind, Plugins, check_model_settings
+from .settings import Device, OutputKind, Plugins, advise_on_keys, check_model_settings
+from .sources import FIXED_SIZE, OUTPUT_KEY, assign_sources
 from .tasks.transformers_tasks import CLASSIFICATION_TASK, LANGUAGE_TASK, Task, find_config_task
 from .transformers_utils import (
+    IMAGE_PROCESSOR,
+    NO_PROCESSOR,
     build_default_preprocessing,
     describe_architecture,
     enable_position_interpolation,
@@ -115,8 +119,9 @@ class TransformersModel:
             cam_layer=self.cam_layer and f"network.{self.cam_layer.removeprefix('network.')}",
             output=self.output or read_output_kind(network) or "softmax",
             class_names=read_class_names(network.config),
+            sources=self._list_sources(task, processor, recorded, preprocessing["input_size"][0]),
         )
-        recorded.announce(model, {}, self.preprocessing)
+        recorded.announce(model, {})
         return model
 
     def load_network(self, plugins: Plugins = ()) -> torch.nn.Module:
@@ -237,6 +242,31 @@ class TransformersModel:
                 if any((candidate / name).is_file() for name in PROCESSOR_FILES):
                     return str(candidate)
         return location
+
+    def _list_sources(
+        self, task: Task, processor: Any, recorded: RecordedOptions, n_channels: int
+    ) -> dict[str, Source]:
+        """Return the source of each key of the data config, and of the output's kind."""
+        has_other_weights = self._has_weights_file or self._adapter is not None
+        source = IMAGE_PROCESSOR
+        if processor is None:
+            source = NO_PROCESSOR
+        elif has_other_weights and not self._is_processor_beside_weights():
+            source = Source("assumed", "the image processor of the base model")
+        known = recorded.list_sources(n_channels)
+        if task is not CLASSIFICATION_TASK:
+            known = dict.fromkeys(("input_size", "crop_mode"), FIXED_SIZE)
+        output = Source("assumed" if has_other_weights else "recorded", "the model's config.json")
+        sources = assign_sources(source, self.preprocessing, known)
+        return sources | {OUTPUT_KEY: GIVEN if self.output else output}
+
+    def _is_processor_beside_weights(self) -> bool:
+        """Return whether the processor was saved together with a checkpoint or an adapter."""
+        weights = self._adapter.directory if self._adapter else Path(self.weights).parent
+        return Path(self._locate_processor()).resolve() in (
+            weights.resolve(),
+            weights.resolve().parent,
+        )
 
     def _load_saved_config(self, transformers: Any) -> Any:
         """Return the model's configuration as it was saved, without `kwargs`."""
@@ -386,10 +416,12 @@ class TransformersModel:
                 return None, {}
             if self.weights == "random" or {"mean", "std"} <= set(self.preprocessing):
                 return None, build_default_preprocessing(config)
+            missing_keys = [key for key in PREPROCESSING_KEYS if key not in self.preprocessing]
             raise UsageError(
                 f"model.name={self.name!r}: The model has no image processor that loads, so its "
-                f"normalisation is unknown ({format_one_line(error)}). Save the processor next to "
-                "the model, or set model.preprocessing.mean and model.preprocessing.std."
+                f"normalisation, resizing and crop are unknown ({format_one_line(error)}). Save "
+                "the processor of its training next to the model with processor.save_pretrained, "
+                f"or {advise_on_keys(missing_keys)}."
             ) from None
         if is_fully_specified:
             return processor, {} if task.reads_text else read_channel_order(processor)

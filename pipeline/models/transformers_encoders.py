@@ -12,6 +12,7 @@ from ..errors import UsageError
 from .image_processors import translate_processor
 from .text_encoders import EncoderPair, TextEncoder, build_transformers_text_encoder
 from .transformers_utils import (
+    IMAGE_PROCESSOR,
     describe_architecture,
     enable_position_interpolation,
     load_pretrained,
@@ -116,6 +117,7 @@ def load_encoder_pair(name: str) -> EncoderPair:
     return EncoderPair(
         image_encoder=ImageEncoder(vision_model).eval(),
         preprocessing=translate_processor(_load_pretrained(transformers.AutoImageProcessor, name)),
+        preprocessing_source=IMAGE_PROCESSOR,
         is_siglip=model_type == "siglip",
         text_cache_key=["transformers", transformers.__version__, _identify_files(name)],
         architecture=(

@@ -13,6 +13,7 @@ from huggingface_hub import try_to_load_from_cache
 from torch import nn
 
 from ..core.components import compute_fingerprint
+from ..core.facts import Source
 from ..core.system.error_messages import format_one_line
 from ..errors import UsageError
 from .downloads import load_from_hub, silence_hub_requests
@@ -26,6 +27,8 @@ OUTPUT_KIND_BY_PROBLEM_TYPE: dict[str | None, OutputKind] = {
     "multi_label_classification": "sigmoid",
     "regression": "scalar",
 }
+IMAGE_PROCESSOR = Source("recorded", "the model's image processor")
+NO_PROCESSOR = Source("assumed", "the defaults for a model without an image processor")
 CONVERSION_VARIABLE = "DISABLE_SAFETENSORS_CONVERSION"
 """Without it, the library asks a bot on the hub to add safetensors to a repository without them."""
 INTERPOLATION_ARGUMENT = "interpolate_pos_encoding"

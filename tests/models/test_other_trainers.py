@@ -17,7 +17,8 @@ from torchvision import transforms
 from pipeline.api.presets import build_model_component
 from pipeline.errors import UsageError
 from pipeline.models import ImagePreprocessor
-from pipeline.models.own_network import DEFAULT_PREPROCESSING, OwnNetwork
+from pipeline.models.own_network import OwnNetwork
+from pipeline.models.own_preprocessing import DEFAULT_PREPROCESSING
 from pipeline.models.preprocessing import NO_ANTIALIAS, build_resize_config
 from pipeline.models.recorded_options import RecordedOptions
 from pipeline.models.torchvision import TorchvisionModel

@@ -42,6 +42,7 @@ class BanzhafPairs(ScoringMethod, place="banzhaf_pairs"):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.banzhaf_pairs.BanzhafPairs"
+    explains = "log_odds"
 
     # The number of coalitions, including those of the tests. Unless it covers all coalitions, it
     # must be at least 200, and at least 5 for each player.

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import torch
 from torch import Tensor
@@ -10,6 +10,7 @@ from torch import Tensor
 from ...core.compat.old_members import serve_old_members
 from ...core.components.limits import Component
 from ...core.components.traits import Trait, Traits
+from ...core.facts import EXPLAINED_OUTPUTS
 from ...inference.game import (
     OBJECTIVES,
     Game,
@@ -19,6 +20,9 @@ from ...inference.game import (
     build_toy_game,
     drive_coroutine,
 )
+
+if TYPE_CHECKING:
+    from ...models import Model
 
 
 @serve_old_members
@@ -77,6 +81,8 @@ class Method(Protocol):
     A method may have these optional members:
 
     - `scored`: False if its attributions have no `scores_N`. The default is True.
+    - `explains`: the output that it explains, such as `logit`, `log_odds` or `probability`. The
+      default is its setting `read`, or else `unknown`.
     - `usual_forwards(n_players)`: the typical number of forward passes. A run then plans with this
       number instead of the upper bound from `most_forwards`.
     - `compares_many_candidates`: False if a search gains nothing from a fast copy of the model.
@@ -138,6 +144,8 @@ class MethodTraits(Traits):
 
     searches = Trait(False)
     scored = Trait(True)
+    explains = Trait[str | None](None)
+    read = Trait[Any](None)
     usual_forwards = Trait[Callable[[int], int] | None](None)
     compares_many_candidates = Trait[bool | None](None)
     has_separate_orders = Trait[bool | None](None)
@@ -155,6 +163,16 @@ class MethodTraits(Traits):
     may_lack_heatmap = Trait(False)
     uses_run_masking = Trait[bool | None](None)
     other_maskings = Trait[Sequence[Any]](())
+
+
+def get_explained_output(method: Any, model: "Model | None" = None) -> str:
+    """Return the key of `EXPLAINED_OUTPUTS` for what a method explains, given a model or none."""
+    traits = MethodTraits(method)
+    declared = "nothing" if traits.is_control else traits.explains or traits.read
+    if not isinstance(declared, str) or declared not in EXPLAINED_OUTPUTS:
+        return "unknown"
+    is_scalar = model is not None and model.output == "scalar"
+    return "output" if is_scalar and declared in ("logit", "log_odds") else declared
 
 
 def count_usual_forwards(method: Method, n_players: int) -> int:

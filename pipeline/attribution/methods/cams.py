@@ -67,6 +67,7 @@ class Cam(HeatMap, place="cam"):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.cams.Cam"
+    explains = "logit"
 
     kind: Literal["gradcam_pp", "layercam", "xgradcam", "hirescam"]
 
@@ -89,6 +90,7 @@ class EigenCam(HeatMap):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.cams.EigenCam"
+    explains = "features"
 
     enlarges_cells = True
     of_model = describe_feature_layer

@@ -46,6 +46,7 @@ class Captum(ScoringMethod):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.captum.Captum"
+    explains = "logit"
 
     name: str  # The class in captum.attr.
     # Further arguments of its `attribute`, as in {n_steps: 20}. Lists are passed as tuples.

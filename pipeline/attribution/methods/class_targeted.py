@@ -41,6 +41,7 @@ class ClassTargeted(Component):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.class_targeted.ClassTargeted"
+    explains = "log_odds"
 
     searches = True
     scored = False

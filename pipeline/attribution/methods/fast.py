@@ -234,6 +234,7 @@ class Fast(Component):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.fast.Fast"
+    explains = "log_odds"
 
     searches = True
     scored = False
@@ -288,6 +289,7 @@ class FastSubmodular(Component):
     """Finds SMDL's (ICLR 2024) order with the cheaper `Core` search or with greedy search."""
 
     component_id: ClassVar[str] = "pipeline.methods.fast.FastSubmodular"
+    explains = "several"
 
     searches = True
     has_interactions = True

@@ -32,6 +32,7 @@ class FullGrad(HeatMap):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.fullgrad.FullGrad"
+    explains = "logit"
 
     def of_model(self, /, model: Model) -> dict[str, Any]:
         """Describe the rules that this model needs, for the fingerprint."""

@@ -35,6 +35,7 @@ class GradEclip(HeatMap):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.grad_eclip.GradEclip"
+    explains = "logit"
 
     scores_tokens = True
 

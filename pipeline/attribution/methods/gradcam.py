@@ -32,6 +32,7 @@ class GradCam(HeatMap):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.gradcam.GradCam"
+    explains = "logit"
 
     # Use the first principal component of the weighted activations instead of their sum.
     eigen_smooth: bool = False

@@ -32,6 +32,7 @@ class LeGrad(HeatMap):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.legrad.LeGrad"
+    explains = "logit"
 
     scores_tokens = True
 

@@ -12,7 +12,7 @@ from ...models import Model
 from ...models.gradients.balanced_gradients import BalanceRule, balance_gradients
 from ...models.gradients.relevance import use_gamma_rule
 from ...models.questions import QuestionNetwork
-from .base import MethodTraits
+from .base import MethodTraits, get_explained_output
 from .heatmaps import HeatMap, HeatmapCoroutine
 from .input_x_gradient import InputXGradient
 from .rule_trials import check_conservation, describe_rules, trace_projections
@@ -36,6 +36,11 @@ class LibraGrad(HeatMap, place="libragrad"):
     linear_gamma: float = setting(0.0, at_least(0), later=True)
 
     version: ClassVar[int] = 2
+
+    @property
+    def explains(self) -> str:
+        """The output that the inner method explains."""
+        return get_explained_output(self.method)
 
     @property
     def other_maskings(self) -> tuple[Masking, ...]:

@@ -23,6 +23,7 @@ class Lrp(HeatMap, place="lrp"):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.lrp.Lrp"
+    explains = "logit"
 
     # The extra weight of contributions that have the same sign as their sum.
     gamma: float = setting(0.25, at_least(0))

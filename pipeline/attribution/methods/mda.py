@@ -59,6 +59,7 @@ class Mda(ScoringMethod, place="mda"):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.mda.Mda"
+    explains = "probability"
 
     insertion_masking: Masking
     deletion_masking: Masking

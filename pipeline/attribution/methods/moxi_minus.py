@@ -26,6 +26,7 @@ class MoxiMinus(ScoringMethod):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.moxi_minus.MoxiMinus"
+    explains = "log_odds"
 
     has_separate_orders = True
 

@@ -21,6 +21,7 @@ from .base import (
     Method,
     MethodCoroutine,
     MethodTraits,
+    get_explained_output,
     list_used_maskings,
 )
 from .heatmaps import rank_players_by_heatmap
@@ -66,6 +67,11 @@ class OwnPlayers(Component):
                 "smooth=true: Scores can be interpolated only between the patches of a grid. Set "
                 "smooth=false, or use a PatchGrid as the method's players."
             )
+
+    @property
+    def explains(self) -> str:
+        """The output that the inner method explains."""
+        return get_explained_output(self.method)
 
     @property
     def objectives(self) -> tuple[Objective, ...]:

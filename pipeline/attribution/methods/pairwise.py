@@ -35,6 +35,7 @@ class Pairwise(ScoringMethod):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.pairwise.Pairwise"
+    explains = "log_odds"
 
     def most_forwards(self, n_players: int) -> int:
         """Return the number of forward passes: every player and every pair, for each objective."""

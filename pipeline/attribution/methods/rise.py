@@ -29,6 +29,7 @@ class Rise(HeatMap, place="rise"):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.rise.Rise"
+    explains = "probability"
 
     forwards: int = setting(4000, at_least(1))  # The number of masks per image.
     grid: int = setting(7, at_least(1))  # The number of cells along each side of a mask.

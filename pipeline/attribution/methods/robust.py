@@ -63,6 +63,7 @@ class Robust(Component, place="moxi_robust"):
     """
 
     component_id: ClassVar[str] = "pipeline.attribution.methods.robust.Robust"
+    explains = "log_odds"
 
     searches = True
     scored = False

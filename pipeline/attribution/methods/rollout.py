@@ -29,6 +29,7 @@ class Rollout(HeatMap):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.rollout.Rollout"
+    explains = "features"
 
     scores_tokens = True
 

@@ -43,6 +43,7 @@ class ShapleyMoxi(ScoringMethod):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.shapley.ShapleyMoxi"
+    explains = "log_odds"
 
     rounds: int = setting(200, at_least(1))  # Each round costs two forward passes per player.
     seed: int = 0  # The seed of the sampled coalitions.
@@ -78,6 +79,7 @@ class ShapleyPermutation(ScoringMethod):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.shapley.ShapleyPermutation"
+    explains = "log_odds"
 
     version: ClassVar[int] = 2
     # The budget of forward passes. An order costs n - 1, so 2400 pays for 50 orders of 49 players.
@@ -138,6 +140,7 @@ class ShapleyExact(ScoringMethod):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.shapley.ShapleyExact"
+    explains = "log_odds"
 
     def most_forwards(self, n_players: int) -> int:
         """Return the number of forward passes: all coalitions except the empty and the full one.

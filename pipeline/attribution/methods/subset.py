@@ -20,7 +20,7 @@ from ..scores.submodular import Submodular
 from ..scores.target import Target
 from ..searches import Search, SearchResult, Stop
 from ..searches.verified import run_verified_search
-from .base import Attribution, Explanation, MethodCoroutine
+from .base import Attribution, Explanation, MethodCoroutine, get_explained_output
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -56,6 +56,11 @@ class Subset(Component):
                 f"budget={self.budget}: With stop=budget, the search needs a number of players. "
                 "Set budget=<players> to at least 1."
             )
+
+    @property
+    def explains(self) -> str:
+        """The output that the score reads."""
+        return get_explained_output(self.score)
 
     def of_model(self, model: Model) -> Mapping[str, str]:
         """Add to the fingerprint how a multi-label model's prediction stops the search."""

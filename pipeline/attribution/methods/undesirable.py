@@ -92,6 +92,11 @@ class Undesirable(HeatMap):
         super().__post_init__()
 
     @property
+    def explains(self) -> str:
+        """The output that the mask raises."""
+        return self.score
+
+    @property
     def other_maskings(self) -> tuple[Masking, ...]:
         """The blur of the mask."""
         return (Blur(sigma=self.sigma, kernel=self.kernel),)

@@ -47,6 +47,7 @@ class Submodular(Component):
     """
 
     component_id: ClassVar[str] = "pipeline.scores.submodular.Submodular"
+    explains = "several"
 
     terms: Mapping[str, Term] = field(default_factory=build_iclr_terms)
 

@@ -80,6 +80,7 @@ def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
             # Rounding to 16 bits would hide all but the largest differences.
             reference.check(build_model_loader(settings).load("cpu", "fp32", plugins))
         reference.check(model)
+        model.sources.update(reference.sources)
     return model
 
 

@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from importlib.metadata import version
 from typing import Any
 
+from ....attribution.methods.base import get_explained_output
+from ....core.facts import encode_facts
 from ....core.system.credentials import redact_secrets
 from ....data.classes.class_matching import load_imagenet_spellings
 from .base import Work
@@ -38,6 +40,8 @@ def build_provenance(settings: Mapping[str, Any], work: Work) -> dict[str, Any]:
         "weights_hash": work.model.weights_hash,
         "preprocessing": _to_json_types(work.model.preprocessing),
         "recorded_kwargs": _to_json_types(work.model.recorded_kwargs),
+        "model_facts": encode_facts(work.model.facts),
+        "explained_outputs": _list_explained_outputs(work),
         "versions": versions,
         "working_directory": os.getcwd(),
         **work.own_provenance,
@@ -61,6 +65,13 @@ def describe_class_names(work: Work) -> list[str] | str | None:
     if names == [spellings[0] for spellings in load_imagenet_spellings()]:
         return "imagenet"
     return names
+
+
+def _list_explained_outputs(work: Work) -> dict[str, str]:
+    """Return what each method explains. Some studies have no attribution methods."""
+    methods = getattr(work, "methods", None)
+    pairs = methods.items() if isinstance(methods, Mapping) else ()
+    return {name: get_explained_output(method, work.model) for name, method in pairs}
 
 
 def _to_json_types(value: Any) -> Any:

@@ -6,14 +6,15 @@ every worker repeat them with what they have loaded, before they reuse or store 
 
 import io
 import math
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import NamedTuple, Self
 
 import fsspec
 import torch
 from torch import Tensor
 
+from ....core.facts import Source
 from ....core.system.devices import is_out_of_memory
 from ....core.system.error_messages import translate_errors
 from ....data import Sample
@@ -55,6 +56,8 @@ class Reference:
         outputs: The outputs of the caller's module, or None if the command loads its own model.
         mantissa_bits: The precision in which the caller has computed them.
         max_logit: The limit beyond which logits are not compared, because a sigmoid saturates.
+        sources: The true source of each key of the preprocessing, which reaches the command as a
+            setting.
     """
 
     samples: Sequence[Sample]
@@ -62,12 +65,14 @@ class Reference:
     outputs: Outputs | None = None
     mantissa_bits: int = 23
     max_logit: float = math.inf
+    sources: Mapping[str, Source] = field(default_factory=dict)
 
     def serialise(self) -> bytes:
         """Return the content of a file that holds only plain values and tensors."""
         fields = ("shard", "key", "encoded", "exif", "window")
         samples = [{name: getattr(sample, name) for name in fields} for sample in self.samples]
         values = {"samples": samples, "outputs": self.outputs and tuple(self.outputs)}
+        values["sources"] = {key: tuple(source) for key, source in self.sources.items()}
         torch.save(vars(self) | values, buffer := io.BytesIO())
         return buffer.getvalue()
 
@@ -79,6 +84,7 @@ class Reference:
             values = torch.load(io.BytesIO(filesystem.cat_file(path)), weights_only=True)
         values["samples"] = [Sample(label=None, **sample) for sample in values["samples"]]
         values["outputs"] = values["outputs"] and Outputs(*values["outputs"])
+        values["sources"] = {key: Source(*source) for key, source in values["sources"].items()}
         return cls(**values)
 
     def check(self, model: Model) -> None:

@@ -1,0 +1,194 @@
+"""Facts about how a model reads images and how its outputs are read, each with its source.
+
+They are stored with the rows and shown to the user. No fingerprint depends on them.
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
+from typing import Any, Literal, NamedTuple
+
+SourceKind = Literal["assumed", "unknown", "recorded", "given"]
+"""`unknown` occurs only for the files of releases that stored no sources."""
+
+INPUT_FACTS = ("transform", "colour", "resize", "interpolation", "crop", "scale", "mean", "std")
+OUTPUT_FACTS = ("output", "activation", "gradients")
+
+ExplainedOutput = Literal[
+    "logit", "log_odds", "probability", "log_probability", "output", "features", "several",
+    "nothing", "unknown",
+]  # fmt: skip
+EXPLAINED_OUTPUTS: dict[str, str] = {
+    "logit": "the logit",
+    "log_odds": "the log-odds",
+    "probability": "the probability",
+    "log_probability": "the log-probability",
+    "output": "the model's single output",
+    "features": "the network's features, for no class",
+    "several": "a score of several terms",
+    "nothing": "nothing, as a control",
+    "unknown": "an undeclared output",
+}
+"""The phrase for each output that a method can explain."""
+
+TRANSFORM_KEY = "transform"
+"""Among a model's sources, this key means that the user's own code has prepared the inputs."""
+
+_WEAKEST_FIRST = ("assumed", "unknown", "given", "recorded")
+_RESIZE_MODES = {"center": "cover", "squash": "stretch", "border": "fit"}
+_TIMM_DEFAULTS = {
+    "interpolation": "bilinear",
+    "mean": (0.485, 0.456, 0.406),
+    "std": (0.229, 0.224, 0.225),
+    "crop_pct": 0.875,
+    "crop_mode": "center",
+}
+"""What timm's transform does for a key that a data config lacks."""
+
+
+class Source(NamedTuple):
+    """Where a value comes from. `origin` is a noun phrase, such as `the checkpoint`."""
+
+    kind: SourceKind
+    origin: str
+
+
+GIVEN = Source("given", "your settings")
+UNKNOWN = Source("unknown", "an earlier release")
+_TIMM_DEFAULT = Source("assumed", "timm's default")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Fact:
+    """One thing that a result depends on.
+
+    Attributes:
+        value: The fact as plain values, which JSON can store.
+        text: The fact as a phrase.
+        source: Whether the user gave it, the model records it, or it is assumed.
+        origin: A noun phrase that says where it comes from.
+        settings: The settings that replace it. An assumed fact lists only the missing settings.
+    """
+
+    value: Any
+    text: str
+    source: SourceKind
+    origin: str
+    settings: tuple[str, ...] = ()
+
+    @property
+    def is_assumed(self) -> bool:
+        """Whether neither the user nor the model has stated this fact."""
+        return self.source == "assumed"
+
+
+def encode_facts(facts: Mapping[str, Fact]) -> dict[str, dict[str, Any]]:
+    """Convert facts to the form in which a file's metadata stores them."""
+    return {name: asdict(fact) | {"settings": list(fact.settings)} for name, fact in facts.items()}
+
+
+def decode_facts(stored: Mapping[str, Mapping[str, Any]]) -> dict[str, Fact]:
+    """Restore a result of `encode_facts`, in the order of the steps."""
+    return {
+        name: Fact(**{**stored[name], "settings": tuple(stored[name]["settings"])})
+        for name in (*INPUT_FACTS, *OUTPUT_FACTS)
+        if name in stored
+    }
+
+
+def describe_input(
+    preprocessing: Mapping[str, Any], sources: Mapping[str, Source], default: Source
+) -> dict[str, Fact]:
+    """Describe the steps from a decoded image to the network's input, in their order.
+
+    `preprocessing` is a timm data config. Its keys that `sources` lacks come from `default`.
+    """
+    config = _TIMM_DEFAULTS | {key: x for key, x in preprocessing.items() if x is not None}
+    sources = {
+        key: sources.get(key, default) if preprocessing.get(key) is not None else _TIMM_DEFAULT
+        for key in config
+    } | {key: source for key, source in sources.items() if key == TRANSFORM_KEY}
+    # The mean has one value for each colour, so whoever states it also states their order.
+    sources.setdefault("rgb_channels", sources["mean"])
+
+    def state(value_and_text: tuple[Any, str], *keys: str) -> Fact:
+        weakest = min((sources[key] for key in keys), key=lambda x: _WEAKEST_FIRST.index(x.kind))
+        if weakest.kind == "assumed":
+            keys = tuple(key for key in keys if sources[key].kind == "assumed")
+        return Fact(
+            value=value_and_text[0],
+            text=value_and_text[1],
+            source=weakest.kind,
+            origin=weakest.origin,
+            settings=tuple(f"model.preprocessing.{key}" for key in keys if key != TRANSFORM_KEY),
+        )
+
+    size = list(config["input_size"])
+    if TRANSFORM_KEY in sources:
+        text = f"your transform, which gives {_format_size(size)}"
+        facts = {"transform": state((size, text), TRANSFORM_KEY)}
+    else:
+        geometry = ("input_size", "crop_pct", "crop_mode")
+        resized_hw = [math.floor(side / config["crop_pct"]) for side in size[1:]]
+        mode = _RESIZE_MODES.get(config["crop_mode"], "cover")
+        facts = {
+            "colour": state(
+                _describe_colour(size[0], config.get("rgb_channels")),
+                "rgb_channels" if size[0] == 3 else "input_size",
+            ),
+            "resize": state(_describe_resize(mode, resized_hw), *geometry),
+            "interpolation": state(
+                _describe_interpolation(config["interpolation"]), "interpolation"
+            ),
+            "crop": state(_describe_crop(mode, resized_hw, size[1:]), *geometry),
+        }
+    facts["scale"] = state((255, "divided by 255"), "mean", "std")
+    for key in ("mean", "std"):
+        values = [float(value) for value in config[key]]
+        facts[key] = state((values, f"{key} {_format_channel_values(values)}"), key)
+    return facts
+
+
+def _describe_colour(n_channels: int, rgb_channels: Sequence[int] | None) -> tuple[str, str]:
+    if n_channels != 3:
+        name = "grey" if n_channels == 1 else f"{n_channels} channels"
+        return name, name
+    places = list(rgb_channels or range(3))
+    order = "".join(letter for _, letter in sorted(zip(places, "RGB", strict=False)))
+    return order, order
+
+
+def _describe_resize(mode: str, size_hw: list[int]) -> tuple[dict[str, Any], str]:
+    """Describe the resizing. `cover` and `fit` keep the aspect ratio, and `stretch` does not."""
+    if mode == "stretch":
+        text = f"stretched to {_format_size(size_hw)}"
+    elif size_hw[0] != size_hw[1]:
+        text = f"resized to {'cover' if mode == 'cover' else 'fit into'} {_format_size(size_hw)}"
+    else:
+        text = f"{'shorter' if mode == 'cover' else 'longer'} side resized to {size_hw[0]}"
+    return {"mode": mode, "size": size_hw}, text
+
+
+def _describe_interpolation(name: str) -> tuple[str, str]:
+    text = name.replace("_no_antialias", " without antialiasing")
+    return name, text.replace("_float", " without rounding")
+
+
+def _describe_crop(mode: str, resized_hw: list[int], size_hw: list[int]) -> tuple[list[int], str]:
+    if mode == "stretch" and resized_hw == size_hw:
+        return size_hw, "no crop"
+    size = _format_size(size_hw)
+    if mode == "fit" or resized_hw[0] < size_hw[0]:
+        colour = "the mean colour" if mode == "fit" else "black"
+        steps = "padded" if mode == "fit" and resized_hw <= size_hw else "cropped and padded"
+        return size_hw, f"{steps} to {size} with {colour}"
+    return size_hw, f"centre crop of {size}"
+
+
+def _format_size(sides: Sequence[int]) -> str:
+    return " x ".join(map(str, sides))
+
+
+def _format_channel_values(values: Sequence[float]) -> str:
+    texts = [f"{value:.4g}" for value in values]
+    return texts[0] if len(set(texts)) == 1 else f"({', '.join(texts)})"

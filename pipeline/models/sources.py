@@ -1,0 +1,77 @@
+"""Record where a model's preprocessing comes from, and describe how its outputs are read."""
+
+from collections.abc import Collection, Mapping
+
+from torch import nn
+
+from ..core.facts import GIVEN, Fact, Source
+from .logits_adapter import LogitsOf
+from .outputs import expand_binary_logit, invert_sigmoid, invert_softmax
+from .preprocessing import PREPROCESSING_KEYS
+from .settings import OutputKind
+
+Sources = Mapping[str, Source]
+"""The source of each key of a data config, and under `OUTPUT_KEY` that of the output's kind."""
+
+OUTPUT_KEY = "output"
+CHECKPOINT = Source("recorded", "the checkpoint")
+FIXED_SIZE = Source("assumed", "the need for images of one size")
+"""Detectors and segmenters keep an image's aspect ratio in their libraries, but not in a batch."""
+MODEL_OBJECT = Source("given", "the model's loader")
+"""The source of the values of a `Model` that the user's own code has built."""
+
+_NETWORK = Source("recorded", "the network")
+_DEFAULT_OUTPUT = Source("assumed", "the default")
+_ACTIVATIONS = {
+    "softmax": "a softmax over the classes",
+    "sigmoid": "a sigmoid for each class",
+    "binary": "a sigmoid of the single output",
+    "scalar": "no activation of the single output",
+}
+
+
+def describe_release(name: str, *, has_its_weights: bool) -> Source:
+    """Return the source of a release's values, which are only assumed for any other weights."""
+    return Source("recorded" if has_its_weights else "assumed", f"the release {name}")
+
+
+def assign_sources(
+    default: Source, given: Collection[str] = (), known: Sources | None = None
+) -> dict[str, Source]:
+    """Return the source of each key. The keys that are `given` override those that are `known`."""
+    sources = dict.fromkeys(PREPROCESSING_KEYS, default)
+    return sources | dict(known or {}) | dict.fromkeys(given, GIVEN)
+
+
+def describe_output(
+    module: nn.Module, output: OutputKind, source: Source | None
+) -> dict[str, Fact]:
+    """Describe what a classifier returns, how that becomes a probability, and its gradients.
+
+    `module` is a result of `examine_network`, and `source` says who has chosen `output`.
+    """
+    steps = module.steps if isinstance(module, LogitsOf) else ()
+    is_converted = invert_softmax in steps or invert_sigmoid in steps
+    returned = "probabilities" if is_converted else "logits"
+    if output == "scalar":
+        returned = "a number"
+    activation = "binary" if expand_binary_logit in steps else output
+    if source is None or source.kind == "assumed":
+        source = _NETWORK if is_converted else _DEFAULT_OUTPUT
+    gradients, gradients_text = "logits", "gradients follow the logits"
+    if getattr(module, "detach_input", False):
+        gradients, gradients_text = None, "the network passes no gradients back"
+    elif invert_softmax in steps:
+        gradients = "log_probabilities"
+        gradients_text = "gradients pass through the softmax, and follow the log-probabilities"
+
+    def state(value: str | None, text: str, source: Source, *settings: str) -> Fact:
+        return Fact(
+            value=value, text=text, source=source.kind, origin=source.origin, settings=settings
+        )
+
+    return {
+        "output": state(returned, f"the network returns {returned}", _NETWORK),
+        "activation": state(activation, _ACTIVATIONS[activation], source, "model.output"),
+        "gradients": state(gradients, gradients_text, _NETWORK),
+    }
