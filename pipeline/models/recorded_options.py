@@ -153,9 +153,8 @@ class RecordedOptions:
         recorded = self._read_preprocessing(used["input_size"][0])
         overridden = {key: value for key, value in recorded.items() if used[key] != value}
         applied = {**kwargs, **{key: used[key] for key in recorded if key not in overridden}}
-        assumed = {
-            key: value for key, value in used.items() if model.sources[key].kind == "assumed"
-        }
+        assumed_keys = {key for key, source in model.sources.items() if source.kind == "assumed"}
+        assumed = {key: value for key, value in used.items() if key in assumed_keys}
         if self.class_names and self.class_names == list(model.class_names):
             applied["classes"] = (
                 f"({', '.join(self.class_names[:5])}{', ...' * (model.n_classes > 5)})"
