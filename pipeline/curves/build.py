@@ -8,6 +8,7 @@ metric and the evaluation masking. A run with a new metric can therefore reuse s
 from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 
 from ..attribution.methods import Method
 from ..attribution.methods.function import place_method
@@ -23,7 +24,7 @@ from ..core.components import (
     describe_component,
     get_component_name,
 )
-from ..core.components.metric_settings import UNNAMED
+from ..core.components.metric_settings import MetricChoice
 from ..core.components.options import Settings
 from ..errors import UsageError
 from ..inference.answers import check_answer_fits_model
@@ -56,16 +57,16 @@ def build(
     evaluation = Evaluation.read(settings)
     metrics = evaluation.build_metrics()
     _check_evaluation(evaluation, metrics)
-    masked = [name for name, metric in metrics.items() if MetricTraits(metric).uses_curve_masking]
+    masked = [x for x, metric in metrics.items() if MetricTraits(metric).uses_curve_masking]
     scorings = list(evaluation.iter_scorings(masked))
     build_subwork = _prepare_subworks(
         settings, evaluation, model or load_configured_model(settings, device)
     )
     explaining = build_subwork(Regions(), evaluation.curve_masking, ())
-    # `judge=` has no table in which a gap could stand, so its dry run refuses such a method.
+    # Without a table in which a gap could stand, the dry run refuses such a method.
     inapplicable = {
-        name: {} if name == UNNAMED else explaining.find_inapplicable_methods(metric)
-        for name, metric in metrics.items()
+        choice: explaining.find_inapplicable_methods(metric) if choice.is_in_table else {}
+        for choice, metric in metrics.items()
     }
     subworks: dict[frozenset[str], CurvesWork] = {}  # A masking may be spelled in two ways.
     for scoring in scorings:
@@ -94,22 +95,27 @@ def _add_spelling(
     evaluation: Evaluation,
     scoring: Scoring,
     scorings: Sequence[Scoring],
-    inapplicable: Mapping[str, Mapping[str, str]],
+    inapplicable: Mapping[MetricChoice, Mapping[str, str]],
 ) -> CurvesWork:
     """Give a subwork the names and settings that its rows record, which affect no value."""
     own_settings: dict[str, object] = {
-        "judge": evaluation.metrics[scoring.metric],
+        "judge": scoring.metric.node,
         "curve_masking": scoring.curve_masking,
         "methods": {name: evaluation.methods[name] for name in subwork.methods},
     }
     if evaluation.curve_points and not subwork.whole_fingerprints:
         own_settings["curve_points"] = None  # It does not apply to this metric.
-    names = [other.metric for other in scorings if other.curve_masking == scoring.curve_masking]
-    listed = MetricList(scoring.metric, names, {name: inapplicable[name] for name in names})
+    gaps = {
+        other.metric.name: inapplicable[other.metric]
+        for other in scorings
+        if other.curve_masking == scoring.curve_masking
+    }
+    listed = MetricList(scoring.metric.name, list(gaps), gaps)
     return replace(
         subwork,
+        choice=scoring.metric,
         own_settings=own_settings,
-        metric_list=None if scoring.metric == UNNAMED else listed,
+        metric_list=listed if scoring.metric.is_in_table else None,
     )
 
 
@@ -230,21 +236,24 @@ def compute_row_fingerprints(
     }
 
 
-def _check_evaluation(evaluation: Evaluation, metrics: Mapping[str, Metric]) -> None:
+def _check_evaluation(evaluation: Evaluation, metrics: Mapping[MetricChoice, Metric]) -> None:
     """Raise UsageError for settings that contradict each other, or that the report would refuse."""
-    identities = {name: compute_fingerprint(describe_component(x)) for name, x in metrics.items()}
+    identities = {
+        choice.name: compute_fingerprint(describe_component(metric))
+        for choice, metric in metrics.items()
+    }
     _check_all_differ("metrics", identities)
     if evaluation.until.method and evaluation.curve_points:
         raise UsageError(
             "curve_points: Early stopping needs the AUCs of whole curves. Remove curve_points or "
             "until."
         )
-    name = next(iter(metrics), UNNAMED)
-    if evaluation.until.method and name != UNNAMED and not MetricTraits(metrics[name]).has_curve:
-        raise UsageError(
-            f"until: Early stopping decides by the AUC of the first metric, but {name} has no "
-            "curve. Put a metric such as regions first."
-        )
+    for choice, metric in islice(metrics.items(), 1):
+        if evaluation.until.method and not MetricTraits(metric).has_curve:
+            raise UsageError(
+                "until: Early stopping decides by the AUC of the first metric, but "
+                f"{choice.setting} has no curve. Put a metric such as regions first."
+            )
     if evaluation.published or evaluation.table:
         # This import loads the report's libraries, which most runs and their workers do not need.
         from .analysis import paper_tables

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 from ..core.components import build_component
-from ..core.components.metric_settings import UNNAMED, format_metric_key, read_metrics
+from ..core.components.metric_settings import MetricChoice, read_metrics
 from ..core.components.options import Settings, read_options
 from ..errors import UsageError
 from ..runtime.run.settings import ModelOptions, UntilOptions
@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 
 
 class Scoring(NamedTuple):
-    """The name of a metric, and the settings of the masking under which it scores the orders."""
+    """A metric, and the settings of the masking under which it scores the orders."""
 
-    metric: str
+    metric: MetricChoice
     curve_masking: Settings
 
 
@@ -30,12 +30,12 @@ class Evaluation(ModelOptions):
     """What a run asks for. conf/evaluate.yaml explains the fields, which stored settings may lack.
 
     Attributes:
-        metrics: The settings of each metric by its name, which is `UNNAMED` for that of `judge=`.
+        metrics: The entries of the setting `metrics`, or else the metric of `judge=`.
         curve_maskings: The settings of the further maskings. A command gives their names.
     """
 
     methods: Mapping[str, Settings] = field(default_factory=dict)
-    metrics: Mapping[str, Settings] = field(default_factory=dict)
+    metrics: Sequence[MetricChoice] = ()
     dataset: Settings = field(default_factory=dict)
     target: str = "prediction"
     answer: Settings | None = None
@@ -53,20 +53,17 @@ class Evaluation(ModelOptions):
         """Read the settings of a command, or those that a Parquet file stores."""
         return read_options(cls, {**settings, "metrics": read_metrics(settings)})
 
-    def build_metrics(self) -> "dict[str, Metric]":
+    def build_metrics(self) -> "dict[MetricChoice, Metric]":
         """Build each metric."""
-        return {
-            name: build_component(node, format_metric_key(name), self.plugins)
-            for name, node in self.metrics.items()
-        }
+        return {x: build_component(x.node, x.setting, self.plugins) for x in self.metrics}
 
-    def iter_scorings(self, with_curve_masking: Container[str]) -> Iterator[Scoring]:
+    def iter_scorings(self, with_curve_masking: Container[MetricChoice]) -> Iterator[Scoring]:
         """Yield all metrics, and then those whose masking can be chosen under each further one."""
-        masked = [name for name in self.metrics if name == UNNAMED or name in with_curve_masking]
+        masked = [x for x in self.metrics if x in with_curve_masking or not x.is_in_table]
         if self.curve_maskings and not masked:
             raise UsageError(
                 "curve_maskings: None of the metrics has a curve whose masking can be chosen. Add "
                 "regions to metrics, or remove curve_maskings."
             )
-        yield from (Scoring(name, self.curve_masking) for name in self.metrics)
-        yield from (Scoring(name, masking) for masking in self.curve_maskings for name in masked)
+        yield from (Scoring(metric, self.curve_masking) for metric in self.metrics)
+        yield from (Scoring(x, masking) for masking in self.curve_maskings for x in masked)

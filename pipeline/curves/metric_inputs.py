@@ -9,7 +9,6 @@ from ..attribution.metrics import Metric
 from ..attribution.metrics.function import FunctionMetric
 from ..attribution.metrics.masks import MaskReader
 from ..attribution.metrics.protocol import MetricTraits
-from ..core.components.metric_settings import format_metric_key
 from ..data import Sample
 from ..errors import UsageError
 from ..studies.base.work import Work
@@ -18,12 +17,12 @@ N_INSPECTED_SAMPLES = 128
 
 
 def describe_metric_inputs(
-    work: Work, metric: Metric, name: str, methods: Mapping[str, Method]
+    work: Work, metric: Metric, setting: str, methods: Mapping[str, Method]
 ) -> list[str]:
     """Say how masks and heatmaps are read, or raise UsageError if required labels are missing."""
     lines = _describe_coarse_cells(methods) if MetricTraits(metric).is_over_players else []
     if MetricTraits(metric).reads_labels:
-        _check_labels(work, format_metric_key(name))
+        _check_labels(work, setting)
     if isinstance(metric, FunctionMetric) and work.target != "label":
         lines += [f"warning: {text}" for text in metric.list_warnings()]
     if isinstance(metric, MaskReader) and metric.reads_masks:

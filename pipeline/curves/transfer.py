@@ -19,7 +19,6 @@ from ..attribution.methods.base import MethodTraits
 from ..attribution.methods.gain_map import has_gains, has_magnitudes
 from ..attribution.metrics.full_heatmaps import has_pooled_heatmap
 from ..attribution.metrics.player_maps import reads_gain_map
-from ..core.components.metric_settings import format_metric_key
 from ..core.components.options import Settings
 from ..data.content import ORDER_INPUTS, have_different_inputs
 from ..errors import UsageError
@@ -127,7 +126,7 @@ class TransferWork(CurvesWork):
             methods=self.methods,
             metric=self.metric,
             target=self.target,
-            metric_setting=format_metric_key(self.metric_name),
+            metric_setting=self.choice.setting,
         )
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[object]) -> int:

@@ -21,7 +21,7 @@ from ..core.components import (
     compute_fingerprint,
     describe_component,
 )
-from ..core.components.metric_settings import format_metric_key
+from ..core.components.metric_settings import MetricChoice
 from ..core.components.options import Settings
 from ..core.components.plugin_errors import is_plugin
 from ..core.components.user_code import UserFunction
@@ -60,7 +60,7 @@ def iter_subjects(
     evaluation: Evaluation,
     model: Model,
     methods: Mapping[str, Method],
-    metrics: Mapping[str, Metric],
+    metrics: Mapping[MetricChoice, Metric],
 ) -> Iterator[Subject]:
     """Yield the user's code among some components. The network comes last, after any patch."""
     architecture = get_architecture_name(model, evaluation.model)
@@ -91,10 +91,10 @@ def iter_subjects(
                 faces_sanity=any(isinstance(metric, Sanity) for metric in metrics.values()),
                 **describe(method, evaluation.methods[name], describe_component(masking)),
             )
-    for name, metric in metrics.items():
+    for choice, metric in metrics.items():
         if isinstance(metric, FunctionMetric):
-            identity = describe(metric, evaluation.metrics[name])
-            yield MetricSubject(setting=format_metric_key(name), metric=metric, **identity)
+            identity = describe(metric, choice.node)
+            yield MetricSubject(setting=choice.setting, metric=metric, **identity)
     if evaluation.model.get("_target_") in OWN_NETWORKS and not evaluation.answer:
         yield NetworkSubject(setting="model", key=compute_fingerprint(network), model=model)
         if not list_library_patches(model.unmerged_module):

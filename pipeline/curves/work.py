@@ -35,7 +35,7 @@ from ..attribution.metrics.measures import get_own_measures
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.traits import explain_inapplicable
 from ..core.compat.corrections import has_interpreted_boxes, record_corrections
-from ..core.components.metric_settings import UNNAMED, format_metric_key
+from ..core.components.metric_settings import MetricChoice
 from ..core.components.options import Settings
 from ..core.components.plugin_errors import is_plugin
 from ..core.components.user_code import UserFunction
@@ -141,6 +141,7 @@ class CurvesWork(Explainer, Work):
     Attributes:
         methods: The explanation methods, by their names in the settings.
         wrapped_metrics: The wrapper that takes the place of `metric`, for a method that has one.
+        choice: How the run has asked for the metric.
         metric_list: It is given if the setting `metrics` names the metric.
         own_settings: The settings in which a run with this work alone differs from its whole run.
         whole_fingerprints: For each fingerprint of estimates, that of the rows with whole curves.
@@ -152,6 +153,7 @@ class CurvesWork(Explainer, Work):
     added_column: ClassVar[str | None] = "own_value"
     methods: Mapping[str, Method]
     wrapped_metrics: Mapping[str, Metric] = field(default_factory=dict)
+    choice: MetricChoice = field(default_factory=MetricChoice)
     metric_list: MetricList | None = None
     own_settings: Settings = field(default_factory=dict)
     whole_fingerprints: Mapping[str, str] | None = None
@@ -464,8 +466,12 @@ class CurvesWork(Explainer, Work):
 
     @property
     def metric_name(self) -> str:
-        """The name of the metric in the setting `metrics`, or `UNNAMED`."""
-        return self.metric_list.name if self.metric_list else UNNAMED
+        """The name of the metric among those of its run."""
+        return self.choice.name
+
+    def name_rows(self, method_name: str) -> str:
+        """Return the method's name, after that of the metric if the run has a list of them."""
+        return self.choice.row_prefix + method_name
 
     def select_settings(self, settings: Settings) -> Settings:
         """Return the settings of a run that has this work's metric as its `judge`."""
@@ -513,7 +519,7 @@ class CurvesWork(Explainer, Work):
             metric=self.metric,
             target=self.target if self.answer is None else "prediction",
             prior=self.prior,
-            metric_setting=format_metric_key(self.metric_name),
+            metric_setting=self.choice.setting,
         )
 
     def find_inapplicable_methods(self, metric: Metric) -> dict[str, str]:
@@ -534,7 +540,7 @@ class CurvesWork(Explainer, Work):
             methods=self.methods,
             metric=self.metric,
             target="prediction",
-            metric_setting=format_metric_key(self.metric_name),
+            metric_setting=self.choice.setting,
             tries_methods=False,
         )
 
@@ -551,11 +557,11 @@ class CurvesWork(Explainer, Work):
 
     def describe_inputs(self) -> list[str]:
         """Say how the metric reads masks and labels. Missing labels raise UsageError."""
-        return describe_metric_inputs(self, self.metric, self.metric_name, self.methods)
+        return describe_metric_inputs(self, self.metric, self.choice.setting, self.methods)
 
     def iter_trial_subjects(self, settings: Settings) -> Iterator[Subject]:
         """Yield the user's methods, metric and network."""
-        metrics = {self.metric_name: self.metric}
+        metrics = {self.choice: self.metric}
         return iter_subjects(Evaluation.read(settings), self.model, self.methods, metrics)
 
     def read_trial_image(self, ref: SampleRef, subject: Subject) -> TrialImage:

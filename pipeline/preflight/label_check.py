@@ -11,7 +11,7 @@ import torch
 from ..analysis.statistics.label_fit import MATCHING_ADVICE, OVERRULING_ADVICE
 from ..attribution.metrics.protocol import MetricTraits
 from ..core.components import build_component
-from ..core.components.metric_settings import format_metric_key, read_metrics
+from ..core.components.metric_settings import read_metrics
 from ..core.storage import RunDir
 from ..core.system.error_messages import end_sentence
 from ..core.system.failures import format_failure_reasons
@@ -104,9 +104,9 @@ def needs_labels(settings: Mapping[str, Any]) -> bool:
     A command without a `target`, such as an audit or a plugin's study, is taken to need them.
     """
     metrics = (
-        build_component(node, format_metric_key(name), allowed=settings.get("plugins", ()))
-        for name, node in read_metrics(settings).items()
-        if "_target_" in node
+        build_component(choice.node, choice.setting, allowed=settings.get("plugins", ()))
+        for choice in read_metrics(settings)
+        if "_target_" in choice.node
     )
     return settings.get("target", "label") == "label" or any(
         MetricTraits(metric).reads_labels for metric in metrics
@@ -148,7 +148,7 @@ def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> Lab
         stops = may_stop and bool(is_conclusive or misfit) and needs_labels(settings)
     report = _report_agreement(sample, alternative, misfit)
     has_labels = bool(len(sample) or sample.size_by_label)
-    has_curves = any(node.get("read") != "log_odds" for node in read_metrics(settings).values())
+    has_curves = any(choice.node.get("read") != "log_odds" for choice in read_metrics(settings))
     return LabelCheck(
         report=replace(report, facts=(match if has_labels else {}) | report.facts),
         model_warnings=_list_model_warnings(sample, has_curves=has_curves),

@@ -1,11 +1,12 @@
 """Reconstruct how a baseline was evaluated, from the metadata of its result files."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import pairwise
 from typing import Any
 
 from ..core.components import check_targets
-from ..core.components.metric_settings import replace_metrics
+from ..core.components.metric_settings import MetricChoice, replace_metrics
 from ..core.storage import RunDir
 from ..core.storage.provenance import StoredSettings
 from ..errors import UsageError
@@ -43,7 +44,7 @@ def list_baseline_evaluations(
             boxes = {name: value for name, value in dataset.items() if name.startswith("box")}
             latest["dataset"] = latest["dataset"] | boxes
 
-    groups: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {}
+    groups: dict[str, tuple[dict[str, Any], list[MetricChoice]]] = {}
     for metric, by_method in baseline.group_by_metric().items():
         own = {method: descriptions[fingerprint] for method, fingerprint in by_method.items()}
         methods = {method: result.method.component.settings for method, result in own.items()}
@@ -54,8 +55,8 @@ def list_baseline_evaluations(
             for method, x in own.items()
             if x.stored.get_player_map(x.fingerprint) == "released"
         ]
-        _, metrics = groups.setdefault(repr(changes), (latest | changes, {}))
-        metrics[metric] = measurement.component.settings or None
+        _, metrics = groups.setdefault(repr(changes), (latest | changes, []))
+        metrics.append(replace(metric, node=measurement.component.settings))
     evaluations = [replace_metrics(settings, metrics) for settings, metrics in groups.values()]
     for settings in evaluations:
         check_targets(settings, plugins)

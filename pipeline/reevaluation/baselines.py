@@ -19,7 +19,7 @@ from typing import Any
 import pyarrow as pa
 
 from ..audits.repair.retests import Reference
-from ..core.components.metric_settings import UNNAMED, join_row_name, split_row_name
+from ..core.components.metric_settings import MetricChoice, choose_metrics, group_row_names
 from ..core.components.user_code.functions import copy_functions
 from ..core.storage import RowKind, RunDir, Storage
 from ..core.storage.extracts import copy_rows
@@ -88,13 +88,9 @@ class Baseline:
         """Open the directory that holds the baseline's rows and functions."""
         return _BaselineRows(self.rows or self.run, kind, self.moved)
 
-    def group_by_metric(self) -> dict[str, dict[str, str]]:
-        """Return the fingerprint of each method, for each metric. A single metric is `UNNAMED`."""
-        groups: dict[str, dict[str, str]] = {}
-        for name, fingerprint in self.fingerprints.items():
-            metric, method = split_row_name(name) if self.metrics else (UNNAMED, name)
-            groups.setdefault(metric, {})[method] = fingerprint
-        return groups
+    def group_by_metric(self) -> dict[MetricChoice, dict[str, str]]:
+        """Return the fingerprint of each method, for each metric without its settings."""
+        return group_row_names(self.fingerprints, has_list=bool(self.metrics))
 
 
 def load_baseline(
@@ -254,14 +250,12 @@ def _name_rows(rows: pa.Table, run: RunDir) -> tuple[tuple[str, ...], dict[str, 
         str(x.metric.label): next(iter(x.metric.names), str(x.metric.label))
         for x in settings.values()
     }
-    if len(names) == 1:
-        names = dict.fromkeys(names, UNNAMED)
     counts = Counter(names.values())
-    names = {judge: name if counts[name] == 1 else judge for judge, name in names.items()}
+    metrics = choose_metrics({x: name if counts[name] == 1 else x for x, name in names.items()})
 
     key_by_name: dict[str, Mapping[str, Any]] = {}
     for key in keys:
-        first = key_by_name.setdefault(join_row_name(names[key["judge"]], key["method"]), key)
+        first = key_by_name.setdefault(metrics[key["judge"]].row_prefix + key["method"], key)
         if first["fingerprint"] != key["fingerprint"]:
             column = "curve_masking"
             if first[column] == key[column]:
@@ -271,7 +265,7 @@ def _name_rows(rows: pa.Table, run: RunDir) -> tuple[tuple[str, ...], dict[str, 
                 f"{key[column]}). Choose one with +where.{column}=[<all values to keep>]."
             )
     fingerprints = {name: key_by_name[name]["fingerprint"] for name in sorted(key_by_name)}
-    return tuple(sorted(filter(None, names.values()))), fingerprints
+    return tuple(sorted(x.name for x in metrics.values() if x.is_in_table)), fingerprints
 
 
 def freeze_baseline(

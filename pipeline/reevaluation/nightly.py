@@ -117,7 +117,7 @@ class NightInputs:
 def compare_with_baseline(
     options: NightlyOptions,
     baseline: Baseline,
-    fingerprints: Mapping[str, str],
+    fingerprints: Collection[str],
     kind: RowKind,
     draw: DrawItems,
     scope: RowScope | None = None,
@@ -131,7 +131,7 @@ def compare_with_baseline(
     """
     run = scope.open(options.out, kind) if scope else RunDir(options.out, kind)
     runs = (run, baseline.open_rows(kind))
-    checkpoint_filter = {"fingerprint": list(fingerprints.values())}
+    checkpoint_filter = {"fingerprint": list(fingerprints)}
     baseline_filter = {"fingerprint": list(baseline.fingerprints.values())}
     pairs = match_rows(
         *runs,
@@ -159,7 +159,7 @@ def compare_with_baseline(
         tolerance = {**tolerance, "flips": None}  # The check of the classifier counts them.
         tests = _build_prediction_tests(options, baseline, night)
         units = tests.groups.units
-        now = Predictions.read(run, fingerprints.values())
+        now = Predictions.read(run, fingerprints)
         check = _check_classifier(
             options,
             tests,

@@ -9,11 +9,10 @@ from typing import Any
 from ..audits.repair.retests import Checkpoint, Reference, retest_checkpoint
 from ..audits.verdict.prediction_import import import_predictions
 from ..core.components import limits
-from ..core.components.metric_settings import UNNAMED, join_row_name
 from ..core.components.options import read_options
 from ..core.components.run_settings import EXECUTION_SETTINGS
 from ..core.components.user_code.functions import admit_stored_functions, iter_function_settings
-from ..core.storage import RowScope, Storage
+from ..core.storage import Storage
 from ..curves.rows import CURVES
 from ..curves.run import prepare_evaluation
 from ..data.listings import SELECTION_SETTINGS
@@ -111,21 +110,12 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
     return compare_with_baseline(
         _build_nightly_options(config),
         baseline,
-        _collect_fingerprints(outcome.scope),
+        [x for entry in outcome.scope.entries for x in entry.settings.fingerprints.values()],
         CURVES,
         draw_top_players,
         outcome.scope,
         night,
     )
-
-
-def _collect_fingerprints(scope: RowScope) -> dict[str, str]:
-    """Map `<metric>/<method>`, or only the method with `judge=`, to the fingerprint of its rows."""
-    return {
-        join_row_name((entry.settings.metric_list or {}).get("name", UNNAMED), method): value
-        for entry in scope.entries
-        for method, value in entry.settings.fingerprints.items()
-    }
 
 
 def _admit_baseline_functions(evaluations: list[dict[str, Any]], baseline: Baseline) -> None:

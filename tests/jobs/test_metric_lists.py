@@ -182,10 +182,10 @@ def test_accepting_a_checkpoint_keeps_the_metrics_of_a_baseline():
 )
 def test_a_single_metric_takes_settings_as_if_it_were_listed(spelling, preset, setting):
     assignment = f"metrics.{preset}.{setting}"
-    single = read_metrics(run.main.settings(["a/", *spelling, assignment]))
-    listed = read_metrics(run.main.settings(["a/", f"metrics=[{preset}]", assignment]))
-    unchanged = read_metrics(run.main.settings(["a/", *spelling]))
-    assert [*single.values()] == [*listed.values()] != [*unchanged.values()]
+    (single,) = read_metrics(run.main.settings(["a/", *spelling, assignment]))
+    (listed,) = read_metrics(run.main.settings(["a/", f"metrics=[{preset}]", assignment]))
+    (unchanged,) = read_metrics(run.main.settings(["a/", *spelling]))
+    assert single.node == listed.node != unchanged.node
 
 
 @pytest.mark.parametrize("spelling", [[], ["metrics=[regions]"], ["judge=energy"]])

@@ -8,6 +8,7 @@ import pyarrow as pa
 import pytest
 
 from pipeline.attribution.metrics.direction import get_direction_sign
+from pipeline.core.components.metric_settings import MetricChoice
 from pipeline.curves.analysis.row_settings import StoredMetric
 from pipeline.curves.comparison.drift import DRIFT_SCHEMA
 from pipeline.reevaluation.accuracy import NO_LABELS_NOTE
@@ -43,7 +44,8 @@ def build_curves(method, insertion, deletion, **more):
 
 
 def collect(drift, top1_areas=(0.8, 0.3), **given):
-    names = {x: x.partition("/")[0] for x in drift["against_fingerprint"].unique().to_pylist()}
+    fingerprints = drift["against_fingerprint"].unique().to_pylist()
+    names = {x: MetricChoice.from_list(x.partition("/")[0], {}) for x in fingerprints}
     settings = {
         name: SimpleNamespace(
             metric=StoredMetric(own_class="Regions"),

@@ -29,7 +29,7 @@ def build_fake_work(data, fingerprints: dict[str, str]) -> SimpleNamespace:
         source_run="",
         source_kind=None,
         reading_stamp="",
-        metric_name="",
+        name_rows=lambda method: method,
         names={},
         own_provenance={},
         completed_methods=(),

@@ -9,7 +9,6 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
-from ...core.components.metric_settings import UNNAMED, join_row_name
 from ...core.components.options import Settings
 from ...core.components.user_code.versions import CodeVersion
 from ...core.storage.incomplete import RequiredColumn
@@ -28,6 +27,7 @@ class PlannedResult:
     """The rows of one method under one metric and one masking.
 
     Attributes:
+        name: The name under which sweeps and baselines record the rows.
         fingerprint: The identity of the rows. The names are not part of it.
         order_fingerprint: The identity of their orders, which other results may share.
         required_column: A column that the rows of earlier releases lack, and that a run adds.
@@ -37,7 +37,7 @@ class PlannedResult:
     """
 
     method: str
-    metric: str = UNNAMED
+    name: str = ""
     masking: str = ""
     fingerprint: str
     order_fingerprint: str = ""
@@ -140,7 +140,7 @@ class Plan:
     def named_fingerprints(self) -> dict[str, str]:
         """The fingerprints under the first masking, by the names that a sweep records."""
         return {
-            join_row_name(result.metric, result.method): result.fingerprint
+            result.name: result.fingerprint
             for result in self.results
             if result.masking == self.results[0].masking
         }
@@ -157,7 +157,7 @@ def build_plan(work: "Work", settings: Settings) -> Plan:
         results = (
             PlannedResult(
                 method=method,
-                metric=subwork.metric_name,
+                name=subwork.name_rows(method),
                 masking=subwork.names.get("curve_masking", ""),
                 fingerprint=fingerprint,
                 order_fingerprint=subwork.order_fingerprints.get(method, ""),

@@ -430,7 +430,7 @@ class RunSession(ExitStack):
         Nothing is computed if no row is missing, or if early stopping already has a verdict. A stop
         during the computation is returned as the outcome's `error`, and other errors are raised.
         """
-        early_stopping = self._build_early_stopping(run, inspector.work.subworks[0])
+        early_stopping = self._build_early_stopping(run, inspector.work)
         worklist, stamps = rows.find_missing(inspector, selections)
         record_removed_shards(run.directory, inspector.work.data, run.options.dataset)
         scan = threading.Thread(target=worklist.scan, args=(stamps,), name="index", daemon=True)
@@ -459,13 +459,14 @@ class RunSession(ExitStack):
         computed = replace(computed, scope=scope)
         return self._conclude(run, rows.plan, worklist, computed, early_stopping)
 
-    def _build_early_stopping(self, run: _Run, subwork: "Work") -> "EarlyStopping | None":
+    def _build_early_stopping(self, run: _Run, work: "Work") -> "EarlyStopping | None":
         """Return the sequential test that the `until` settings request, or None without one."""
         if not run.options.stops_early:
             return None
         from .early_stopping import EarlyStopping
 
-        if subwork.metric_name:
+        subwork = work.subworks[0]
+        if len({other.metric_name for other in work.subworks}) > 1:
             _log(f"Early stopping decides by the first metric, {subwork.metric_name}.")
         return EarlyStopping(run.directory, subwork, run.options.until or {}, self.stop)
 

@@ -20,7 +20,6 @@ import torch
 from torch import Tensor
 
 from ....core.components import compute_fingerprint
-from ....core.components.metric_settings import UNNAMED
 from ....core.components.plugin_errors import locate_plugin_error
 from ....core.components.user_code.debugging import notice_error
 from ....core.storage import RowKind
@@ -166,8 +165,12 @@ class Work:
 
     @property
     def metric_name(self) -> str:
-        """The name of this subwork's entry in the setting `metrics`, if it has one."""
-        return UNNAMED
+        """The name of what this subwork measures, which is that of the study by default."""
+        return self.kind.study
+
+    def name_rows(self, method_name: str) -> str:
+        """Return the name under which sweeps and baselines record a method's rows."""
+        return method_name
 
     @property
     def own_provenance(self) -> dict[str, Any]:
