@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass
 from typing import Any, Literal, NamedTuple
 
 SourceKind = Literal["assumed", "unknown", "recorded", "given"]
-"""`unknown` occurs only for the files of releases that stored no sources."""
+"""`unknown` occurs only for files that store no sources."""
 
 INPUT_FACTS = ("transform", "colour", "resize", "interpolation", "crop", "scale", "mean", "std")
 OUTPUT_FACTS = ("output", "activation", "gradients")
@@ -54,7 +54,6 @@ class Source(NamedTuple):
 
 
 GIVEN = Source("given", "your settings")
-UNKNOWN = Source("unknown", "an earlier release")
 _TIMM_DEFAULT = Source("assumed", "timm's default")
 
 

@@ -7,6 +7,8 @@ value that cannot be derived stays None, which means that it is unknown.
 from collections.abc import Mapping
 from typing import Any
 
+from ..facts import GIVEN, Source, describe_input, encode_facts
+
 HEATMAP_RULES = {"released": "that of version 0.3", "revised": "the current one"}
 """The words for each stored value of `player_maps`."""
 
@@ -18,4 +20,17 @@ def upgrade_metadata(metadata: Mapping[str, Any]) -> dict[str, Any]:
     upgraded.setdefault("player_maps", dict.fromkeys(metadata["fingerprints"], "released"))
     # The first releases stored no names, whereas None stands for those of the data set.
     upgraded["knows_class_names"] = "class_names" in metadata
+    if "model_facts" not in metadata:
+        upgraded["model_facts"] = _derive_input_facts(metadata)
     return upgraded
+
+
+def _derive_input_facts(metadata: Mapping[str, Any]) -> dict[str, Any]:
+    """Describe the stored preprocessing. Only the settings reveal the source of a value."""
+    try:
+        given = metadata["config"].get("model", {}).get("preprocessing") or {}
+        sources = dict.fromkeys(given, GIVEN)
+        unknown = Source("unknown", "an earlier release")
+        return encode_facts(describe_input(metadata["preprocessing"], sources, unknown))
+    except (KeyError, TypeError, AttributeError):  # Readers also open damaged or foreign files.
+        return {}

@@ -62,9 +62,8 @@ def name_methods(provenance: Mapping[str, Any], fingerprints: Mapping[str, str])
     updated = {**provenance, "fingerprints": fingerprints}
     if "wanted" in provenance:
         updated["wanted"] = [row for row in provenance["wanted"] if row[0] in fingerprints]
-    if "player_maps" in provenance:
-        maps = provenance["player_maps"].items()
-        updated["player_maps"] = {name: value for name, value in maps if name in fingerprints}
+    for key in provenance.keys() & {"player_maps", "explained_outputs"}:
+        updated[key] = {name: x for name, x in provenance[key].items() if name in fingerprints}
     if methods := provenance.get("config", {}).get("methods"):
         kept = {name: node for name, node in methods.items() if name in fingerprints}
         updated["config"] = provenance["config"] | {"methods": kept}

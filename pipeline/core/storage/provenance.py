@@ -8,6 +8,7 @@ from typing import Any, NotRequired, Self, TypedDict
 
 from ..compat.stored_results import upgrade_metadata
 from ..components.options import read_options
+from ..facts import Fact, decode_facts
 
 ComponentSettings = Mapping[str, Any]
 """The `_target_` of a component and the arguments of that class."""
@@ -43,6 +44,8 @@ class Provenance(TypedDict):
         class_names: The model's class names, `imagenet`, or None for those of the dataset.
         n_classes: The number of the model's outputs, if it is a classifier.
         recorded_kwargs: The arguments of the network that its checkpoint records.
+        model_facts: The fields of each `Fact` of the model. They may differ within a fingerprint.
+        explained_outputs: The key of `EXPLAINED_OUTPUTS` for each method.
         measures: The fields of each `Measure` of a metric that is not built in.
         metric_traits: Whether the metric `has_curve`, `is_over_players`, `smooths_heatmaps` and
             `reads_magnitudes`.
@@ -65,6 +68,8 @@ class Provenance(TypedDict):
     class_names: NotRequired[list[str] | str | None]
     n_classes: NotRequired[int | None]
     recorded_kwargs: NotRequired[dict[str, Any]]
+    model_facts: NotRequired[dict[str, dict[str, Any]]]
+    explained_outputs: NotRequired[dict[str, str]]
     measures: NotRequired[dict[str, dict[str, Any]]]
     metric_traits: NotRequired[dict[str, bool]]
     metric_list: NotRequired[StoredMetricList | None]
@@ -100,6 +105,8 @@ class StoredSettings:
     knows_class_names: bool = True
     n_classes: int | None = None
     recorded_kwargs: Mapping[str, Any] = field(default_factory=dict)
+    model_facts: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    explained_outputs: Mapping[str, str] = field(default_factory=dict)
     metric_traits: Mapping[str, bool] = field(default_factory=dict)
     measures: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     metric_list: StoredMetricList | None = None
@@ -152,6 +159,14 @@ class StoredSettings:
         a player's middle. None means that both give the same values.
         """
         return self.player_maps.get(self.find_method_name(fingerprint))
+
+    def read_model_facts(self) -> dict[str, Fact]:
+        """Return how the model has read its images and how its outputs were read."""
+        return decode_facts(self.model_facts)
+
+    def get_explained_output(self, fingerprint: str) -> str:
+        """Return the key of `EXPLAINED_OUTPUTS` for the method of a fingerprint's rows."""
+        return self.explained_outputs.get(self.find_method_name(fingerprint), "unknown")
 
     def get_method(self, fingerprint: str) -> ComponentSettings:
         """Return the settings of the method that computed a fingerprint's rows."""
