@@ -16,13 +16,13 @@ import torch
 
 from ..attribution.methods import Attribution, HeatMap, HeatmapProgram, Method
 from ..attribution.methods.user_calls import UserCallProgram
-from ..attribution.metrics import Metric, MetricTask
+from ..attribution.metrics import Metric
 from ..attribution.metrics.protocol import MetricTraits
 from ..core.components.plugin_errors import locate_plugin_error
 from ..core.system.error_messages import end_sentence, format_one_line
 from ..errors import UnusableMethodError, UsageError
 from ..inference.engine import Engine, ForwardCounter, ProgramWrapper
-from ..inference.game import Game, Objective, Query
+from ..inference.game import Query
 from ..inference.game.program import BatchReadout, CoalitionProgram, CoalitionRows
 from ..inference.game.session import EngineCoroutine, ImageSession
 from ..inference.masking import Masking
@@ -75,19 +75,6 @@ class RandomOutputs(CoalitionProgram):
             self.visible_fractions.update(piece.coalitions_CN.float().mean(1).tolist())
         n_classes = 1 if model.output == "scalar" else 3
         return BatchReadout(torch.from_numpy(outputs_BR).float(), features_BD, n_classes)
-
-
-class Unscored:
-    """Takes the place of the metric where only a method's result is needed."""
-
-    def forwards(self, n_players: int) -> int:
-        """Return 0 forward passes."""
-        return 0
-
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
-        """Return no columns."""
-        yield from ()
-        return {}
 
 
 def run_dry_run(

@@ -29,11 +29,11 @@ from ..attribution.methods.base import MethodTraits, compares_many_candidates, c
 from ..attribution.methods.captum import Captum
 from ..attribution.metrics import Metric
 from ..attribution.metrics.direction import get_declared_directions, get_measure_name
-from ..attribution.metrics.full_heatmaps import may_smooth_heatmap
 from ..attribution.metrics.masks import MaskReader
 from ..attribution.metrics.measures import get_own_measures
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.traits import explain_inapplicable
+from ..core.compat import block_rows
 from ..core.compat.corrections import has_interpreted_boxes, record_corrections
 from ..core.components.metric_settings import MetricChoice
 from ..core.components.options import Settings
@@ -63,7 +63,7 @@ from ..models.questions import YES_CLASS
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
 from ..studies.base.work.base import ModelFiles
 from ..studies.base.work.trials import Subject, TrialImage
-from .dry_run import Unscored, run_dry_run
+from .dry_run import run_dry_run
 from .evaluation import Evaluation
 from .explainer import (
     Explainer,
@@ -590,24 +590,13 @@ class CurvesWork(Explainer, Work):
         """The names of the built-in methods that may use the network's gradients."""
         return list_gradient_baselines(self.methods)
 
-    @cached_property
-    def coarse_methods(self) -> list[str]:
-        """The names of the methods whose heatmaps the metric may have to enlarge."""
-        return [name for name, x in self.methods.items() if may_smooth_heatmap(self.metric, x)]
+    def get_proof_column(self, method_name: str) -> str | None:
+        """Return the column that shows how a method's rows have read a coarse heatmap."""
+        return block_rows.get_proof_column(self.metric, self.methods[method_name])
 
-    def has_coarse_heatmap(self, ref: SampleRef, method_name: str) -> bool:
-        """Explain one image without scoring it, and check whether its heatmap was enlarged."""
-        objective = self.methods[method_name].objectives[0]
-        requested = [(method_name, objective)]
-        image = self.prepare_image(ref, requested, {})._replace(shared={})
-        task = replace(self, metric=Unscored()).compute_rows(image, requested, {})
-        ((row,),) = Engine(self.model, counts_flops=False).run([task], in_flight=1)
-        if not image.shared:
-            raise ValueError(row["error"])
-        orders = image.shared[self.target].results[method_name].orders
-        if not isinstance(orders, dict):
-            raise orders or ValueError(row["error"])
-        return orders[objective].attribution.is_smoothed
+    def find_defect(self, ref: SampleRef, method_name: str) -> str:
+        """Check on a sample whether a method's heatmaps are coarse."""
+        return block_rows.find_defect(self, ref, method_name)
 
     def measure_smallest_request(self) -> tuple[int, int]:
         """Return the coalitions in an average greedy step, and the tokens of the smallest one.

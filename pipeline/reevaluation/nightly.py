@@ -19,6 +19,7 @@ from ..analysis.statistics.classifications import Classifications
 from ..analysis.statistics.units import group_images, iter_image_names
 from ..audits.repair.result import REPAIRS_DIRECTORY
 from ..audits.repair.retests import Checkpoint, Reference, read_predictions
+from ..core.compat.block_rows import check_baseline_rows
 from ..core.storage import RowKind, RowScope, RunDir, Storage
 from ..core.system.counts import format_count
 from ..core.system.credentials import redact_secrets
@@ -139,12 +140,7 @@ def compare_with_baseline(
         where=(checkpoint_filter, baseline_filter),
         plugins=options.plugins,
     )
-    if methods := pairs.list_block_methods():
-        raise UsageError(
-            f"baseline={baseline.name}: An earlier version has scored the coarse heatmaps of "
-            f"{', '.join(methods)} as blocks, so the values cannot be compared. Repeat the "
-            "baseline's command, and promote it again."
-        )
+    check_baseline_rows(pairs, baseline.name)
     drift = compute_drift(pairs, options.top)
     box_notes: list[str] = []
     if options.box_field is not None and options.tolerance["moved"] is not None:

@@ -34,7 +34,7 @@ def build_fake_work(data, fingerprints: dict[str, str]) -> SimpleNamespace:
         own_provenance={},
         completed_methods=(),
         gradient_baselines=(),
-        coarse_methods=(),
+        get_proof_column=lambda method: None,
         select_settings=lambda settings: settings,
         estimate_forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
     )

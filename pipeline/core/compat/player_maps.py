@@ -6,7 +6,7 @@ player. A night keeps the maps of its baseline, and lists the methods in the set
 `released_maps`, which no command offers.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, ClassVar
 
@@ -19,6 +19,7 @@ from ...attribution.metrics.protocol import MetricTraits
 from ...inference.game import Game, Objective
 
 RELEASED_MAPS_SETTING = "released_maps"
+RELEASED_RULES = "the heatmap rules of version 0.3"
 
 
 @dataclass(frozen=True)
@@ -44,6 +45,11 @@ class ReleasedMapMetric:
         return self.metric.judge(attribution, objective, game)
 
 
+def request_rules_of_rows(method_names: Iterable[str]) -> dict[str, list[str]]:
+    """Return the settings under which some methods are scored as their outdated rows were."""
+    return {RELEASED_MAPS_SETTING: list(method_names)}
+
+
 def wrap_metric(
     metric: Metric, methods: Mapping[str, Method], settings: Mapping[str, Any]
 ) -> dict[str, Metric]:
@@ -61,6 +67,11 @@ def differs_from_released_map(metric: Any, method: Any) -> bool:
     traits = MethodTraits(method)
     may_lack_heatmap = traits.may_lack_heatmap or not traits.has_pooled_heatmap
     return reads_gain_map(metric, method) or (MetricTraits(metric).reads_peak and may_lack_heatmap)
+
+
+def name_changed_rules(metric: Any, method: Any) -> str:
+    """Name the rules of a method's outdated rows, or return "" if today's give the same values."""
+    return RELEASED_RULES if differs_from_released_map(metric, method) else ""
 
 
 def name_player_map(metric: Any, method: Any) -> str | None:

@@ -17,7 +17,9 @@ def upgrade_metadata(metadata: Mapping[str, Any]) -> dict[str, Any]:
     """Return the entries of a file's metadata as if today's release had written them."""
     upgraded = dict(metadata)
     # Before 0.4, the rules of 0.3 scored every method.
-    upgraded.setdefault("player_maps", dict.fromkeys(metadata["fingerprints"], "released"))
+    maps = metadata.get("player_maps", dict.fromkeys(metadata["fingerprints"], "released")) or {}
+    upgraded["heatmap_rules"] = {method: HEATMAP_RULES.get(x) for method, x in maps.items()}
+    upgraded["outdated_methods"] = [method for method, x in maps.items() if x == "released"]
     # The first releases stored no names, whereas None stands for those of the data set.
     upgraded["knows_class_names"] = "class_names" in metadata
     if "model_facts" not in metadata:

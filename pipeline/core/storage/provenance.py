@@ -51,8 +51,8 @@ class Provenance(TypedDict):
             `reads_magnitudes`.
         metric_list: The metric's place in the setting `metrics`, if the command had that setting.
         metric_names: The columns `judge` and `measure` of a user's function, under its name.
-        player_maps: For each method that the metric reads differently since version 0.3, whether
-            its rows have used the `released` or the `revised` map.
+        player_maps: The rules by which the order of each method became a heatmap, if they matter to
+            the metric. See `pipeline.core.compat.player_maps`.
         whole_fingerprints: For the fingerprint of each estimate, that of its whole curves.
     """
 
@@ -87,6 +87,8 @@ class StoredSettings:
     Attributes:
         wanted: None if the file does not say which rows its command has requested.
         knows_class_names: Whether the file says anything about `class_names`.
+        heatmap_rules: The words for each entry of `player_maps`.
+        outdated_methods: The methods that were scored by rules that have changed since.
         precision: The setting `engine.precision`.
         ranking: The setting `engine.ranking`, as the run has resolved it.
         command_settings: The whole `config`, for code that repeats the command or shows it.
@@ -110,7 +112,8 @@ class StoredSettings:
     metric_traits: Mapping[str, bool] = field(default_factory=dict)
     measures: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     metric_list: StoredMetricList | None = None
-    player_maps: Mapping[str, str] = field(default_factory=dict)
+    heatmap_rules: Mapping[str, str] = field(default_factory=dict)
+    outdated_methods: Sequence[str] = ()
     whole_fingerprints: Mapping[str, str] = field(default_factory=dict)
 
     dataset: ComponentSettings = field(default_factory=dict)
@@ -152,13 +155,9 @@ class StoredSettings:
         """A text that is equal exactly for equal metadata."""
         return json.dumps(self.provenance, sort_keys=True)
 
-    def get_player_map(self, fingerprint: str) -> str | None:
-        """Say which heatmap rules scored a fingerprint's rows.
-
-        `released` means the rules of version 0.3, and `revised` means gain maps and pointing at
-        a player's middle. None means that both give the same values.
-        """
-        return self.player_maps.get(self.find_method_name(fingerprint))
+    def may_be_outdated(self, fingerprint: str) -> bool:
+        """Check whether some rule has changed since a fingerprint's rows were scored."""
+        return self.find_method_name(fingerprint) in self.outdated_methods
 
     def read_model_facts(self) -> dict[str, Fact]:
         """Return how the model has read its images and how its outputs were read."""

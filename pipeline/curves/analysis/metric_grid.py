@@ -52,7 +52,7 @@ class GridCell:
         summary: The row of summary.parquet, which is that of the first seed for pooled seeds.
         mark: The result of `decide_marks`.
         is_optimised: Whether the method has searched on this curve, under the same masking.
-        has_released_map: Whether it follows heatmap rules of version 0.3 that have changed since.
+        outdated_rules: The name of the rules that it follows, if they have changed since.
         beats_controls: Whether it is significantly better than all controls, or None if untested.
         is_weak: Whether the grid has controls, and the method is not shown to beat them.
         contradicted_by: The fingerprints of the methods over which it leads only by its images.
@@ -67,7 +67,7 @@ class GridCell:
     n_failed: int = 0
     mark: Mark | None = None
     is_optimised: bool = False
-    has_released_map: bool = False
+    outdated_rules: str = ""
     beats_controls: bool | None = None
     is_weak: bool = False
     contradicted_by: frozenset[str] = frozenset()
@@ -257,11 +257,8 @@ class _GridBuilder:
                     frozenset(orders),
                     self._rows.settings[summary["fingerprint"]].stored,
                 )
-                # Rows of version 0.3 remain beside their successors until a run has replaced them.
-                if (
-                    method not in cells
-                    or stored.get_player_map(summary["fingerprint"]) != "released"
-                ):
+                # Outdated rows remain beside their successors until a run has replaced them.
+                if method not in cells or not stored.may_be_outdated(summary["fingerprint"]):
                     cells[method] = self._build_cell(row_ids)
         summary = next((x for x in cells.values() if x.n), next(iter(cells.values()))).summary
         settings = self._rows.settings[summary["fingerprint"]]
@@ -373,7 +370,7 @@ class _GridBuilder:
             n=summary["n"],
             n_failed=summary["failed"],
             is_optimised=self._is_optimised(summary),
-            has_released_map=self._rows.settings[fingerprint].has_released_map(fingerprint),
+            outdated_rules=self._rows.settings[fingerprint].name_outdated_rules(fingerprint),
             reason=max(sorted(errors), key=errors.__getitem__, default=None),
         )
 

@@ -14,7 +14,7 @@ from ...attribution.metrics.measures import Measure, Measures, find_measure, get
 from ...attribution.metrics.pixel_steps import PixelSteps
 from ...attribution.metrics.protocol import MetricTraits
 from ...attribution.metrics.regions import Regions
-from ...core.compat.player_maps import differs_from_released_map
+from ...core.compat.player_maps import name_changed_rules
 from ...core.components import build_component, compute_fingerprint, describe_component
 from ...core.components.building import PROJECT_PACKAGES
 from ...core.components.options import read_options
@@ -104,14 +104,13 @@ class RowSettings:
             return build_component(self.method_settings, allowed=self.plugins)
         return None
 
-    def has_released_map(self, fingerprint: str) -> bool:
-        """Check whether the rows follow heatmap rules of version 0.3 that have changed since."""
-        if self.stored.get_player_map(fingerprint) != "released" or self.method is None:
-            return False
-        with suppress(UsageError, AttributeError, OSError):
-            metric = build_component(self.metric.settings, "judge", self.plugins)
-            return differs_from_released_map(metric, self.method)
-        return False
+    def name_outdated_rules(self, fingerprint: str) -> str:
+        """Name the rules that the rows follow, if today's rules would give other values."""
+        if self.stored.may_be_outdated(fingerprint) and self.method is not None:
+            with suppress(UsageError, AttributeError, OSError):
+                metric = build_component(self.metric.settings, "judge", self.plugins)
+                return name_changed_rules(metric, self.method)
+        return ""
 
 
 def read_row_settings(

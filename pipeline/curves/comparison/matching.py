@@ -163,13 +163,6 @@ class MatchedRows:
             notes.append(f"warning: The compared {rows} measure different things: {clause}.")
         return notes
 
-    def list_block_methods(self) -> list[str]:
-        """List the methods whose heatmaps are upsampled bilinearly here, but not in `against`."""
-        rows = self.sides[0].rows.select(["method", "smoothed"]).take(self.indices_P)
-        is_old_P = self.sides[1].rows["smoothed"].take(self.against_indices_P).is_null()
-        methods = rows["method"].filter(pc.and_(rows["smoothed"], is_old_P))
-        return sorted(methods.unique().to_pylist())
-
     def count_left_out(self) -> dict[RowType, int]:
         """Count the successful rows of `against` without a pair, for each type of its rows."""
         against = self.sides[1]

@@ -273,9 +273,12 @@ class MetricTable:
             yield "* is the best." if is_text else "The best is bold."
         if any(cell.is_optimised for cell in cells):
             yield f"{OPTIMISED_MARK} marks a curve that the method's search has optimised."
-        released = [x for x in self.grid.methods if any(cell.has_released_map for cell in x.cells)]
-        if names := join_words([*map(self._name, released)]):
-            yield f"For {names}, some values follow the heatmap rules of version 0.3."
+        names_by_rules: dict[str, list[str]] = {}
+        for method in self.grid.methods:
+            for rules in {cell.outdated_rules for cell in method.cells if cell.outdated_rules}:
+                names_by_rules.setdefault(rules, []).append(self._name(method))
+        for rules, names in names_by_rules.items():
+            yield f"For {join_words(names)}, some values follow {rules}."
             if is_text:
                 yield "To score the stored orders again, repeat the command that computed them."
 

@@ -75,7 +75,8 @@ def _describe_player_maps(aggregate: CurvesAggregate, grid: MetricGrid) -> Itera
         for column, cell in zip(grid.columns, method.cells, strict=True):
             fingerprint = cell.summary.get("fingerprint", "")
             settings = aggregate.settings.get(fingerprint)
-            if settings and settings.stored.get_player_map(fingerprint) == "revised":
+            has_map = settings and settings.description.metric.heatmap_rules
+            if settings and has_map and not settings.stored.may_be_outdated(fingerprint):
                 if column.stored_metric.reads_peak:
                     points_at_middle |= _ranks_players(method)
                 else:

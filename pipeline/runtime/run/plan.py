@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from ...studies.base.work import Work
 
 Variant = str | int
-SMOOTHED_COLUMN = "smoothed"
-"""It is empty in the rows of version 0.2, which scored a coarse heatmap as flat blocks."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,7 +30,7 @@ class PlannedResult:
         order_fingerprint: The identity of their orders, which other results may share.
         required_column: A column that the rows of earlier releases lack, and that a run adds.
         uses_gradients: Whether the user's patch of a backward pass would falsify the method.
-        may_be_coarse: Whether the metric reads pixels, and the heatmap may have fewer.
+        proof_column: A column without which a stored row may be wrong.
         version: The user's code behind the rows, if there is any.
     """
 
@@ -43,7 +41,7 @@ class PlannedResult:
     order_fingerprint: str = ""
     required_column: str | None = None
     uses_gradients: bool = False
-    may_be_coarse: bool = False
+    proof_column: str | None = None
     version: RowVersion | None = None
 
 
@@ -165,7 +163,7 @@ def build_plan(work: "Work", settings: Settings) -> Plan:
                 if method in subwork.completed_methods
                 else None,
                 uses_gradients=method in subwork.gradient_baselines,
-                may_be_coarse=method in subwork.coarse_methods,
+                proof_column=subwork.get_proof_column(method),
             )
             for method, fingerprint in subwork.fingerprints.items()
         )

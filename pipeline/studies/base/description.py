@@ -11,7 +11,6 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
 
-from ...core.compat.stored_results import HEATMAP_RULES
 from ...core.components import build_component, describe_component
 from ...core.components.run_settings import select_row_settings
 from ...core.storage.provenance import ComponentSettings, StoredSettings
@@ -213,7 +212,7 @@ class Describer:
                 component=self._share(stored.judge),
                 masking=self._share(stored.curve_masking),
                 curve_points=stored.curve_points,
-                heatmap_rules=HEATMAP_RULES.get(stored.player_maps.get(method, "")),
+                heatmap_rules=stored.heatmap_rules.get(method),
             ),
             other_settings={
                 key: value for key, value in other_settings.items() if key not in DESCRIBED_SETTINGS

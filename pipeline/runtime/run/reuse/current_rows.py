@@ -22,7 +22,7 @@ from ....core.storage.versions import RowVersion, VersionRecord
 from ....core.storage.writer import recover_staging
 from ....errors import RunError
 from ..errors import translate_write_errors
-from ..plan import SMOOTHED_COLUMN, Plan
+from ..plan import Plan
 from . import steps
 from .reconcile import Moment, reconcile
 from .row_counts import RowCounts, count_indexed_rows
@@ -221,11 +221,11 @@ def _drop_rows(run: RunDir, step: steps.Drop) -> None:
         drop_R = np.asarray(pc.is_in(table["fingerprint"], value_set=fingerprints))
         if step.rows == "failed":
             return drop_R & np.asarray(pc.fill_null(pc.not_equal(table["status"], "ok"), True))
-        if step.rows == "unsmoothed":
-            return drop_R & np.asarray(table[SMOOTHED_COLUMN].is_null())
+        if step.lacking:
+            return drop_R & np.asarray(table[step.lacking].is_null())
         return drop_R
 
-    rewrite.discard_rows(run, mark_rows, [SMOOTHED_COLUMN] if step.rows == "unsmoothed" else [])
+    rewrite.discard_rows(run, mark_rows, [step.lacking] if step.lacking else [])
 
 
 def _drop_orders(run: RunDir, orders: Iterable[str]) -> None:

@@ -47,10 +47,10 @@ class Inspector:
                 evidence.comparisons[number] = comparison
             case steps.AskPatches():
                 evidence.patches = site.ask(Examiner.list_harmful_patches, "the gradients")
-            case steps.AskHeatmap(number, method):
+            case steps.AskDefect(number, method):
                 fingerprint = subworks[number].fingerprints[method]
-                is_coarse = partial(Examiner.has_coarse_heatmap, subwork=number, method=method)
-                evidence.is_coarse[fingerprint] = site.ask(is_coarse, f"methods.{method}")
+                find_defect = partial(Examiner.find_defect, subwork=number, method=method)
+                evidence.defects[fingerprint] = site.ask(find_defect, f"methods.{method}")
             case steps.AskFingerprints(source, shares_orders):
                 evidence.fingerprints[source.key] = self._rebuild_fingerprints(
                     source, shares_orders

@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple
 
 from ....core.components.user_code.description import name_changed_parts
 from ....core.storage.versions import RowVersion
-from ..plan import SMOOTHED_COLUMN, Plan, PlannedResult, PlannedSubwork
+from ..plan import Plan, PlannedResult, PlannedSubwork
 from . import steps
 from .steps import Evidence, Step
 from .stored_state import RowGroup, StoredState
@@ -146,21 +146,21 @@ def drop_stale_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iter
             return
 
 
-def drop_block_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
-    """Drop the rows in which version 0.2 has scored a coarse heatmap over pixels as flat blocks."""
-    old_rows = {x: n for x, n in stored.groups.items() if SMOOTHED_COLUMN in x.empty_columns}
-    suspects = {group.fingerprint for group in old_rows if group.status == "ok"}
+def drop_defective_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+    """Drop the rows that lack their proof column, if a trial of their method shows a defect."""
     for number, subwork in enumerate(plan.subworks):
-        for result in (x for x in subwork.results if x.may_be_coarse and x.fingerprint in suspects):
-            if result.fingerprint not in evidence.is_coarse:
-                yield steps.AskHeatmap(number, result.method)
-            elif evidence.is_coarse[result.fingerprint]:
-                n_rows = sum(n for x, n in old_rows.items() if x.fingerprint == result.fingerprint)
-                text = (
-                    f"{result.method}: {n_rows} rows may have read a coarse heatmap as blocks, so "
-                    "they are computed again."
-                )
-                yield steps.Drop({result.fingerprint}, "unsmoothed", message=text)
+        for result in (x for x in subwork.results if x.proof_column):
+            fingerprint, column = result.fingerprint, result.proof_column
+            unproven = (group for group in stored.groups if column in group.empty_columns)
+            own = [group for group in unproven if group.fingerprint == fingerprint]
+            if not any(group.status == "ok" for group in own):
+                continue
+            if fingerprint not in evidence.defects:
+                yield steps.AskDefect(number, result.method)
+            elif defect := evidence.defects[fingerprint]:
+                n_rows = sum(stored.groups[group] for group in own)
+                text = f"{result.method}: {n_rows} rows {defect}, so they are computed again."
+                yield steps.Drop({fingerprint}, lacking=column, message=text)
 
 
 def record_patched_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
@@ -259,7 +259,7 @@ RULES: Mapping[Moment, Sequence[Rule]] = {
         drop_completed_rows,
         drop_failed_rows,
         drop_stale_rows,
-        drop_block_rows,
+        drop_defective_rows,
         record_patched_rows,
     ),
     "after_patch": (record_late_patches,),

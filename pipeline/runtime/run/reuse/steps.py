@@ -49,10 +49,11 @@ class WithdrawOrders(Step):
 
 @dataclass(frozen=True)
 class Drop(Step):
-    """Remove the rows of some fingerprints: all, the failed ones, or those of version 0.2."""
+    """Remove the rows of some fingerprints: all, the failed ones, or those `lacking` a column."""
 
     fingerprints: Collection[str]
-    rows: Literal["all", "failed", "unsmoothed"] = "all"
+    rows: Literal["all", "failed"] = "all"
+    lacking: str | None = None
 
 
 @dataclass(frozen=True)
@@ -120,8 +121,8 @@ class AskPatches(Step):
 
 
 @dataclass(frozen=True)
-class AskHeatmap(Step):
-    """Ask whether the heatmaps of a method are coarser than the image."""
+class AskDefect(Step):
+    """Ask what is wrong with the rows of a method that lack their `proof_column`."""
 
     subwork: int
     method: str
@@ -163,7 +164,7 @@ class Evidence:
     is_reproduced: dict[str, bool] = field(default_factory=dict)
     comparisons: dict[int, SampleComparison] = field(default_factory=dict)
     patches: Sequence[str] | None = None
-    is_coarse: dict[str, bool] = field(default_factory=dict)
+    defects: dict[str, str] = field(default_factory=dict)
     fingerprints: dict[str, Mapping[str, str]] = field(default_factory=dict)
     is_covered: dict[str, bool] = field(default_factory=dict)
     edited_plugins: Collection[str] = ()

@@ -13,7 +13,7 @@ from ....core.components.user_code.functions import CODE_FOLDER
 from ....core.storage import CommittedIndex, RunDir
 from ....core.storage.provenance import StoredSettings, keep_distinct_settings
 from ....core.storage.versions import RowVersion, VersionRecord
-from ..plan import SMOOTHED_COLUMN, Plan
+from ..plan import Plan
 from .stamps import ShardStamps
 from .worklist import ShardSelection
 
@@ -144,7 +144,7 @@ class StateReader:
 
     def _count_groups(self, plan: Plan, names: Sequence[str]) -> Counter[RowGroup]:
         watched = (plan.required.name,) if plan.required else ()
-        watched += (SMOOTHED_COLUMN,) * any(result.may_be_coarse for result in plan.results)
+        watched += tuple(sorted({x.proof_column for x in plan.results if x.proof_column}))
         labels = [name for name in GROUP_COLUMNS if name in self.run.kind.schema.names]
 
         def count(_: str, table: pa.Table) -> Counter[RowGroup]:

@@ -152,17 +152,16 @@ class Examiner:
                 return [] if has_true_gradient(work.model, work.load_image(ref)[1]) else patches
         return []
 
-    def has_coarse_heatmap(self, subwork: int, method: str) -> bool:
-        """Explain one stored image again, because its rows do not record the heatmap's size."""
+    def find_defect(self, subwork: int, method: str) -> str:
+        """Try a method on one stored image, and say what is wrong with its unproven rows."""
         work = self.work.subworks[subwork]
         rows = self._run.read(["shard", "key"], fingerprint=work.fingerprints[method], status="ok")
         ref = next(work.iter_refs_of_rows(rows), None)
         try:
-            return ref is not None and work.has_coarse_heatmap(ref, method)
+            return "" if ref is None else work.find_defect(ref, method)
         except (UsageError, ValueError) as error:
-            text = f"{method}: The size of its heatmaps could not be checked. {error}"
-            self.calls.warnings.append(text)
-            return True
+            self.calls.warnings.append(f"{method}: Its stored rows could not be checked. {error}")
+            return "may be wrong"
 
     @property
     def _run(self) -> RunDir:

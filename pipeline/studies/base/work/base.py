@@ -259,13 +259,16 @@ class Work:
         )
         return islice(refs, count)
 
-    @property
-    def coarse_methods(self) -> list[str]:
-        """The names of the methods whose heatmaps may have fewer pixels than the metric reads."""
-        return []
+    def get_proof_column(self, method_name: str) -> str | None:
+        """Return a column without which a method's stored rows must pass `find_defect`."""
+        return None
 
-    def has_coarse_heatmap(self, ref: SampleRef, method_name: str) -> bool:
-        """Explain a sample with one of the `coarse_methods`, or raise UsageError or ValueError."""
+    def find_defect(self, ref: SampleRef, method_name: str) -> str:
+        """Try a method on a sample, to see whether its rows without the proof column are wrong.
+
+        The result is what such rows "may have" done, or empty if they are right. `UsageError` or
+        `ValueError` is raised if the sample cannot tell.
+        """
         raise NotImplementedError
 
     def iter_refs_of_rows(self, rows: pa.Table) -> Iterator[SampleRef]:
