@@ -12,10 +12,7 @@ import cloudpickle
 import torch
 from torch import nn
 
-from ..core.components.user_code.pickling import (
-    ClassKeepingPickler,
-    _fill_new_class,  # noqa: F401  The modules that earlier releases saved look for it here.
-)
+from ..core.components.user_code.pickling import ClassKeepingPickler
 from ..core.facts import Source
 from ..core.system.error_messages import translate_errors
 from ..core.system.files import write_atomically

@@ -5,7 +5,7 @@ Promoting a run copies its rows and functions, and writes a pointer file with th
     <baselines>/<name>.json          {"run": <directory>, "rows": <copy>, "fingerprints": ...}
     <baselines>/<name>.rows/<time>/  The copy, which no command changes.
 
-A pointer is replaced atomically. That of an earlier release has no copy, and refers to the run.
+A pointer is replaced atomically. A pointer without a copy refers to the run.
 """
 
 import json
@@ -148,7 +148,7 @@ def _follow_pointer(pointer: Baseline, kind: RowKind) -> Baseline:
     )
     lost = [name for name, value in pointer.fingerprints.items() if value not in stored]
     where: dict[str, Any] = {"fingerprint": list(pointer.fingerprints.values())}
-    if lost:  # A later release may have replaced them, or whole curves their estimates.
+    if lost:  # A run may have superseded them, or replaced estimates with whole curves.
         where = {"method": list(pointer.fingerprints), "weights": pointer.weights}
     try:
         found = build_baseline(run, where, pointer.name, pointer.promoted)

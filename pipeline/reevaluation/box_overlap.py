@@ -82,7 +82,7 @@ def add_box_overlap(
     for start in range(0, len(changed), IMAGES_PER_READ):
         portion = changed[start : start + IMAGES_PER_READ]
         portion_pairs = np.concatenate([pairs for _, pairs in portion])
-        # The rows of early releases have no gains, and both sides of a pair need the same reading.
+        # A row may lack its gains, and both sides of a pair need the same reading.
         has_gains = np.logical_and(*(meter.find_gains(portion_pairs) for meter in meters))
         for meter in meters:
             meter.read_attributions(portion_pairs, has_gains)

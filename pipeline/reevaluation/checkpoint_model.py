@@ -171,7 +171,7 @@ def _check_class_count(model: Model, baseline: Predictions) -> None:
     """Raise UsageError unless the model has as many outputs as the baseline."""
     names = _expand_names(baseline.stored.class_names)
     expected = baseline.stored.n_classes or len(names)
-    # Earlier releases did not store the count, but their predictions give a lower bound.
+    # The count may be unknown, but the predictions give a lower bound.
     minimum = 1 + (pc.max(baseline.rows["prediction"]).as_py() or 0)
     if model.n_classes < minimum or expected not in (0, model.n_classes):
         raise UsageError(

@@ -67,7 +67,7 @@ def advise_moved_images() -> Iterator[None]:
 def _find_directory(settings: Mapping[str, Any], baseline: Baseline) -> Path | None:
     """Return a directory that has the baseline's files of this directory, and further ones.
 
-    Earlier releases did not record their directory, so those above the run are tried too.
+    The working directory may be unknown, so those above the run are tried too.
     """
     stored_settings = _read_stored_settings(baseline, settings["plugins"])
     patterns = {

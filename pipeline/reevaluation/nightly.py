@@ -164,7 +164,7 @@ def compare_with_baseline(
             now.rows,
             lambda earlier: RunDir(options.out, kind).read(COLUMNS, weights=earlier.weights),
         )
-        # The baselines of the first releases have not stored this number.
+        # The baseline may not know this number.
         n_classes = night.before.stored.n_classes or now.stored.n_classes
         if "auc" in options.defaults and n_classes:
             check.quantities.extend(check_confidence(drift, runs, n_classes, units))

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from shlex import quote
 from typing import Any
 
+from ...core.compat.old_files import upgrade_logged_command
 from ...core.storage import RunDir, RunView, Storage
 from ...core.storage.provenance import StoredSettings, keep_distinct_settings
 
@@ -47,12 +48,9 @@ def collect_provenance(directory: Storage, runs: Sequence[RunDir]) -> dict[str, 
 
 def _read_commands(directory: Storage) -> list[str]:
     """Return the commands of the command log, each starting with `pixel-quorum`."""
-    commands = []
-    for line in filter(None, _read_text(directory, COMMAND_LOG, limit=None).splitlines()):
-        # A line starts with a timestamp. Earlier releases logged `jobs.<name>` as the command.
-        command = re.sub(r"^\S+ (jobs\.)?", "", line)
-        commands.append(f"pixel-quorum {command.removeprefix('pixel-quorum ')}")
-    return commands
+    lines = filter(None, _read_text(directory, COMMAND_LOG, limit=None).splitlines())
+    without_times = (re.sub(r"^\S+ ", "", line) for line in lines)
+    return list(map(upgrade_logged_command, without_times))
 
 
 def _describe_configuration(stored: StoredSettings) -> dict[str, Any]:

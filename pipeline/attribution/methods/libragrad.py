@@ -5,6 +5,7 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
+from ...core.compat.gradient_rules import describe_rules
 from ...core.components.limits import at_least, setting
 from ...inference.engine import ForwardCounter, ProgramWrapper, Request, map_requests
 from ...inference.masking import Masking
@@ -12,10 +13,10 @@ from ...models import Model
 from ...models.gradients.balanced_gradients import BalanceRule, balance_gradients
 from ...models.gradients.relevance import use_gamma_rule
 from ...models.questions import QuestionNetwork
+from ...models.rule_trials import check_conservation, trace_projections
 from .base import MethodTraits, get_explained_output
 from .heatmaps import HeatMap, HeatmapCoroutine
 from .input_x_gradient import InputXGradient
-from .rule_trials import check_conservation, describe_rules, trace_projections
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,12 +5,13 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
+from ...core.compat.gradient_rules import describe_rules
 from ...core.components.limits import above, at_least, setting
 from ...models import Model
 from ...models.gradients.relevance import propagate_relevance
+from ...models.rule_trials import check_conservation
 from .gradients import compute_input_gradients
 from .heatmaps import HeatMap
-from .rule_trials import check_conservation, describe_rules
 
 
 @dataclass(frozen=True, kw_only=True)

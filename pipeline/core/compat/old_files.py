@@ -29,3 +29,8 @@ def find_escaped_map(
     """Return the path of a map that was exported when a key did not yet become directories."""
     path = f"{directory}/{escape_name(key)}.{extension}"
     return path if is_exported(path) else None
+
+
+def upgrade_logged_command(command: str) -> str:
+    """Spell a command of `command.txt` as today. It used to begin with `jobs.<name>`."""
+    return "pixel-quorum " + command.removeprefix("jobs.").removeprefix("pixel-quorum ")

@@ -1,4 +1,4 @@
-"""Find the stored rows that lack a column of a later release, and remove them once replaced.
+"""Find the stored rows that lack a required column, and remove them once replaced.
 
 Such a row stays valid, and keeps its fingerprint. A run computes a completed copy from it, and only
 then removes the original. In the meantime, readers see the row twice and count it once.

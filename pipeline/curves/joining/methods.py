@@ -71,7 +71,7 @@ class MethodVersions:
         }
         self.unconfirmed: set[str] = set()
         target = index.target
-        # With `overwrite`, a run follows, which removes the target's rows of an earlier release.
+        # With `overwrite`, a run follows, which removes the target's superseded rows.
         self._computations = {
             x: _list_computations(x, index.settings)
             for x in (index.sources if overwrite else index.directories)

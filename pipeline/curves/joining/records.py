@@ -65,7 +65,7 @@ def join_commands(index: RowIndex, datasets: JoinedDatasets) -> None:
     """Write `command.txt`, `config.yaml` and `dataset.txt`."""
     run = index.target.run
     own, *others = (history.read_command_history(x.run.out) for x in index.directories)
-    # The first command decides whether later ones get the defaults of the first releases.
+    # The first command decides which defaults the later commands get.
     lines = "".join([own, *sorted(others, key=uses_old_defaults)]).splitlines(keepends=True)
     text = "".join(dict.fromkeys(lines))
     run.write(run.path(history.COMMAND_FILE), text.encode(errors="surrogateescape"))

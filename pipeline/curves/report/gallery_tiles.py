@@ -77,7 +77,7 @@ def build_tiles(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[
     for row in sort_rows(rows):
         regions_HW = reader.compute_regions(row)
         search_fields: SearchFields = {"values": None, "region": None}
-        # Rows of old releases have no order fingerprint.
+        # Migrated rows have no order fingerprint.
         order_id = (row["order_fingerprint"] or row["fingerprint"], *row["order"])
         for name, value in _build_search_fields(row, reader).items():
             if (name, order_id) not in seen_fields:

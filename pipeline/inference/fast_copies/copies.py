@@ -155,7 +155,7 @@ def attach_fast_copy(model: Model, precision: str, masking: Masking) -> Model:
 def get_requested_precision(engine_settings: Mapping[str, Any]) -> str | None:
     """Return the arithmetic in which the `engine` settings ask searches to rank.
 
-    Without `ranking`, as in earlier releases, it is `auto` for `precision=verified`, and else None.
+    Without `ranking`, it is `auto` for `precision=verified`, and else None.
     """
     is_verified = engine_settings.get("precision") == "verified"
     return engine_settings.get("ranking") or ("auto" if is_verified else None)

@@ -37,7 +37,7 @@ from .graphs import add_note, is_gate, varies_with_input
 BalanceRule = Literal["libragrad", "attnlrp"]
 
 RULE_TOPIC = "rule"
-"""The topic of the notes on rules that earlier releases lacked, or chose by a layer's name."""
+"""The topic of the notes that name the rule which a step of the forward pass has followed."""
 
 
 @contextmanager

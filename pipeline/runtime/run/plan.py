@@ -28,7 +28,7 @@ class PlannedResult:
         name: The name under which sweeps and baselines record the rows.
         fingerprint: The identity of the rows. The names are not part of it.
         order_fingerprint: The identity of their orders, which other results may share.
-        required_column: A column that the rows of earlier releases lack, and that a run adds.
+        required_column: A column that a run adds to the stored rows that lack it.
         uses_gradients: Whether the user's patch of a backward pass would falsify the method.
         proof_column: A column without which a stored row may be wrong.
         version: The user's code behind the rows, if there is any.
@@ -130,7 +130,7 @@ class Plan:
 
     @cached_property
     def required(self) -> RequiredColumn | None:
-        """The column that some results add to the rows of earlier releases."""
+        """The column that some results add to the stored rows that lack it."""
         columns = {x.fingerprint: x.required_column for x in self.results if x.required_column}
         return RequiredColumn(next(iter(columns.values())), list(columns)) if columns else None
 

@@ -76,7 +76,7 @@ def _link_or_copy(source: Path, destination: Path) -> None:
 
 
 def _find_or_copy(staged: Path, run_folder: Path) -> Path:
-    """Return a staged file's path in a run's folder. Earlier releases left the file outside."""
+    """Return a staged file's path in a run's folder, after copying it there if necessary."""
     for folder in (KEPT_FOLDER, STAGING_FOLDER):
         if (path := run_folder / folder / staged.name).is_file():
             return path

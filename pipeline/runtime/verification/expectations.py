@@ -149,7 +149,7 @@ def _select_fingerprinted(config: Settings) -> dict[str, Any]:
 
 
 def _are_compatible(first: Any, second: Any) -> bool:
-    """Return whether nested settings agree on the keys that both have, as releases add keys."""
+    """Return whether nested settings agree on the keys that both have. A new key may be absent."""
     if isinstance(first, Mapping) and isinstance(second, Mapping):
         return all(_are_compatible(first[key], second[key]) for key in first.keys() & second.keys())
     return first == second

@@ -8,8 +8,9 @@ from torch import nn
 from torch.nn import functional as F  # noqa: N812 - the usual abbreviation
 
 from pipeline.api.presets import build_preset
-from pipeline.attribution.methods.rule_trials import check_conservation, describe_rules
+from pipeline.core.compat.gradient_rules import describe_rules
 from pipeline.errors import UsageError
+from pipeline.models.rule_trials import check_conservation
 from tests.support.games import compute_heatmaps_in_engine
 from tests.support.plain_transformers import (
     FAMILIES,

@@ -15,13 +15,13 @@ import torch
 
 from pipeline.api.presets import build_preset
 from pipeline.attribution.methods import captum
-from pipeline.attribution.methods.rule_trials import check_conservation, trace_projections
 from pipeline.core.components import describe_component
 from pipeline.curves.dry_run import run_dry_run
 from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine, ObjectRows, PerRowProgram, Request
 from pipeline.inference.masking import multigrid
 from pipeline.inference.players.patch_grid import PatchGrid
+from pipeline.models.rule_trials import check_conservation, trace_projections
 from pipeline.models.timm import TimmModel
 from tests.support.fake_gpu import HiddenWaitError, use_fake_gpu
 from tests.support.processes import ROOT

@@ -114,7 +114,7 @@ def drop_patched_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> It
 
 
 def drop_completed_rows(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
-    """Drop the rows of earlier releases that lack a column, where a run has completed them."""
+    """Drop the rows that lack a required column, where a run has completed them."""
     if required := plan.required:
         groups = [group for group in stored.groups if group.fingerprint in required.fingerprints]
         incomplete = {x for x in groups if x.status == "ok" and required.name in x.empty_columns}
@@ -197,7 +197,7 @@ def withdraw_lent_orders(plan: Plan, stored: StoredState, _: Evidence) -> Iterat
 
 
 def drop_superseded_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
-    """Drop the rows to which an earlier release gave another fingerprint for the same settings.
+    """Drop the rows whose settings now give another fingerprint.
 
     That happens when a component's `version` is raised, or a model is loaded differently. The old
     rows stay until the run has finished, because their orders may be reused.

@@ -259,7 +259,7 @@ class SampleComparison:
         if unmatched & {METRIC_BOXES_INPUT, ANSWER_BOXES_INPUT}:
             return "annotations"  # The row has read these boxes as plain pixels.
         if unmatched:
-            # Earlier releases recorded fewer inputs. Their rows are trusted until a stamp changes.
+            # A row that records other inputs and has no stamp is trusted until its shard changes.
             has_stamp = self.stamps.get_row_stamp(row.fingerprint, row.shard) is not None
             return "" if has_stamp or row.shard in self.changed_shards else None
         return None

@@ -98,7 +98,7 @@ class Examiner:
             checked.add(subject.key)
 
     def reproduces_rows(self, place: Place, trial: Trial, fingerprint: str) -> bool | None:
-        """Compare code with a row that an earlier release has stored without a trial.
+        """Compare code with a row that was stored without a trial.
 
         The result is None if no row can tell.
         """

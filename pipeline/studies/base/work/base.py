@@ -89,8 +89,8 @@ class Work:
             share most of their fp32 arithmetic in a CNN.
         has_heavy_host_steps: Whether `compute_rows` edits or encodes images between its requests.
             It then runs on a pool of threads, and may use the model only through requests.
-        added_column: A column that earlier releases did not compute. A stored row of one of the
-            `completed_methods` that lacks it is passed in as a known row, and is then replaced.
+        added_column: A column that stored rows may lack. A row of one of the `completed_methods`
+            without it is passed in as a known row, and is then replaced.
         forwards_per_row: A rough number of forward passes for one row, for the progress display.
         data: The dataset.
         model: The model that is explained.
