@@ -22,7 +22,8 @@ from ...errors import UsageError
 from ...runtime.config.history import COMMAND_FILE
 from ...runtime.run.reuse.join_requests import load_requests
 from ...runtime.run.reuse.lock import LOCK_DIRECTORY, Lock
-from ...studies.base.description import Describer, ResultDescription
+from ...studies.base.description import Describer, ResultDescription, describe_results
+from ...studies.base.differences import compute_identity
 from ...studies.base.registry import load_row_kinds
 from ..rows import CURVES
 
@@ -31,6 +32,7 @@ INDEX_SCHEMA = pa.schema(
     dict.fromkeys(TEXT_COLUMNS, pa.dictionary(pa.int32(), pa.string()))
     | {"value": pa.float64(), "is_ok": pa.bool_(), "is_outdated": pa.bool_()}
 )
+FREE_OF_RENAMING = ("images.name", "method.name")
 
 
 class Directory:
@@ -70,10 +72,34 @@ class Directory:
 
     @cached_property
     def fingerprints(self) -> set[str]:
-        """Those of the rows, without the copies that lend their orders to an edited metric."""
+        """Those of the rows, without the `renamed` ones and the copies for an edited metric."""
         columns = (table["fingerprint"] for table in self.parts.values())
         found = {x for column in columns for x in column.unique().to_pylist()}
-        return found - self.record.shelved.keys()
+        return found - self.record.shelved.keys() - self.renamed
+
+    @cached_property
+    def renamed(self) -> set[str]:
+        """The fingerprints of a slice that has since been repeated with another `dataset.name`.
+
+        The rows have equal values, and the earlier ones would form a table that lacks all other
+        slices for ever.
+        """
+        slices = [stored for stored in self.requested if stored.dataset.get("slice")]
+        names = {stored.dataset["name"] for stored in slices}
+        others = [stored for stored in self.stored if stored.dataset.get("name") not in names]
+        if self.was_joined_last or not (slices and others):
+            return set()
+        requested = {x for stored in slices for x in stored.fingerprints.values()}
+        repeated = {
+            compute_identity(result, FREE_OF_RENAMING)
+            for fingerprint, result in describe_results(self.stored).items()
+            if fingerprint in requested
+        }
+        return {
+            fingerprint
+            for fingerprint, result in describe_results(others).items()
+            if compute_identity(result, FREE_OF_RENAMING) in repeated
+        }
 
     @cached_property
     def versions(self) -> list[RowVersion]:

@@ -22,6 +22,7 @@ from ...runtime.run.reuse.join_requests import (
 from ...runtime.verification import read_last_accepted_settings
 from .directories import Directory
 from .index import RowIndex, list_distinct
+from .slices import explain_missing_slices
 
 
 class Gaps:
@@ -66,7 +67,8 @@ class Gaps:
             if (problem := self.problems[source]) and not fresh[source]
             for x in {x.result: x for x in (*kept, *inherited, *own, *offered)}.values()
         ]
-        self.requests = self._settle([*kept, *inherited], [*own, *offered])
+        settled = self._settle([*kept, *inherited], [*own, *offered])
+        self.requests = explain_missing_slices(settled, index.directories)
         problem = f"the join into {target.name} has not finished"
         self.interrupted = [
             x._replace(problem=problem) if x.location in renewed else x for x in self.requests

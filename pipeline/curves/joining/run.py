@@ -17,6 +17,7 @@ from .gaps import Gaps
 from .images import ImageVersions
 from .index import RowIndex
 from .methods import MethodVersions, discard_shelved_copies
+from .slices import withdraw_renamed_slices
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -85,15 +86,16 @@ def join_runs(
 
         images = ImageVersions(index, overwrite=overwrite)
         methods = MethodVersions(index, images.earlier_inputs, overwrite=overwrite)
+        renamed = withdraw_renamed_slices(index)
         images.compare()
         check_image_names(index)
         chosen_N = copying.choose_rows(index, methods.unconfirmed)
         copied_N = chosen_N & ~index.in_target_N
         kept_N = index.in_target_N & ~index.fingerprint.mark(methods.shelved)
         removed_N = index.mark_copies(kept_N, of_N=copied_N)
-        removed_N |= kept_N & index.fingerprint.mark(methods.dropped)
+        removed_N |= kept_N & index.fingerprint.mark(methods.dropped | renamed)
         replaced = {*methods.shelved, *methods.dropped}
-        gaps = Gaps(index, replaced)
+        gaps = Gaps(index, replaced | renamed)
         if not len(chosen_N):
             problems = "; ".join(filter(None, map(gaps.problems.get, directories)))
             raise RunError(f"join: There is nothing to join, because {problems}.")

@@ -140,7 +140,7 @@ def test_shelving_loses_and_repeats_no_row_whenever_it_dies(tmp_path, kill_at, e
         record = VersionRecord(run)
         record.shelve(*versions)
         assert list_stored(run) == [x for x in list_expected(rows) if x[1] not in edited]
-        assert run.index_provenance().keys() == {x["fingerprint"] for x in rows} - set(edited)
+        assert run.index_stored_settings().keys() == {x["fingerprint"] for x in rows} - set(edited)
         for version in versions:
             record.restore(version)
         assert list_stored(run) == list_expected(rows)
@@ -176,10 +176,10 @@ def test_compaction_unites_the_files_that_separate_commands_wrote_for_each_metri
             for own_keys in (keys[:cut], keys[cut:])
         ),
     )
-    provenances = run.index_provenance()
+    provenances = run.index_stored_settings()
     list(compact_parts(run, PartSizeLimit(10_000)))
     assert list_stored(run) == list_expected(make_rows(keys))
-    assert run.index_provenance() == provenances
+    assert run.index_stored_settings() == provenances
     assert len(run.list_parts()) == len(METHODS)
     assert count_bytes(run) < 1.2 * len(keys) * len(METHODS) * HEATMAP_BYTES
 

@@ -11,13 +11,13 @@ from pipeline.core.storage.scope import list_join_gaps
 from pipeline.curves.joining import join_runs
 from pipeline.curves.joining.gaps import lacks_rows
 from pipeline.curves.rows import CURVES
-from tests.curves.joining.runs import BOTH, OURS, run, run_slices, save_image
+from tests.curves.joining.runs import BOTH, OURS, read_rows, run, run_slices, save_image
 
 pytestmark = pytest.mark.thorough
 
 
 def read_gaps(out: str, rows: str = "current") -> str:
-    return " ".join(list_join_gaps(open_rows(out, CURVES, rows)))
+    return " ".join(list_join_gaps(open_rows(out, CURVES, rows))).replace(f"{Path.cwd()}/", "")
 
 
 def interrupt(out: str, how: str) -> None:
@@ -80,3 +80,35 @@ def test_slices_that_shifted_between_two_joins_stay_marked():
     assert not read_gaps("completed")
     run("retry", "dataset.slice=0/2")
     assert not join_runs("all", ["retry"]).gaps
+
+
+@pytest.mark.parametrize(
+    ("setting", "clause"),
+    [
+        ("target=3", "target is prediction in part-0, but 3 in part-1"),
+        ("masking=blur", ": masking is Zero in part-0, but Blur in part-1"),
+        ("dataset.limit=4", "dataset.limit is not set in part-0, but 4 in part-1"),
+        ("methods.random_0.seed=7", "methods.random_0.seed is 0 in part-0, but 7 in part-1"),
+        ("+model.preprocessing.crop_pct=0.5", "crop_pct is 0.95 in part-0, but 0.5 in part-1"),
+    ],
+)
+def test_slices_with_other_settings_name_the_setting_and_both_values(setting, clause):
+    run("part-0", "dataset.slice=0/2")
+    run("part-1", "dataset.slice=1/2", setting)
+    assert len(join_runs("all", ["part-*"]).gaps) == 2
+    assert read_gaps("all").count(clause) == 2
+
+
+def test_a_slice_that_is_repeated_under_the_right_name_completes_the_join():
+    shutil.copytree("photos", "val")
+    run("part-0", "dataset.slice=0/2")
+    run("part-1", "dataset.slice=1/2", data="val")
+    join_runs("all", ["part-*"])
+    assert "dataset.name is photos in part-0, but val in part-1" in read_gaps("all")
+    run("part-1", "dataset.slice=1/2", "dataset.name=photos", data="val")
+    n_source_rows = len(read_rows("part-1"))
+    run("whole")
+    for target in ("all", "new"):
+        assert not join_runs(target, ["part-*"]).gaps
+        assert read_rows(target) == read_rows("whole")
+    assert len(read_rows("part-1")) == n_source_rows

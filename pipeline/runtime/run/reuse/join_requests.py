@@ -22,6 +22,10 @@ from ....data.selection import parse_slice
 from ..errors import translate_write_errors
 
 PREFIX = "The results are incomplete, because"
+MISMATCH_ADVICE = (
+    " The slices were not computed alike: {}. Repeat one command with the settings of the other, "
+    "and join them again."
+)
 MAX_NAMED = 8
 WHOLE = "0/1"
 NO_SELECTION = dict.fromkeys((*SELECTION_SETTINGS, "split")) | {"only_with_boxes": False}
@@ -38,6 +42,7 @@ class Request(NamedTuple):
         location: The directory. It is empty for the one that holds the record.
         problem: Why the directory has not finished, if it has not.
         images: The data set, shard and key of each image, if they are known.
+        mismatch: How the slices that the result lacks were computed differently, if they were.
     """
 
     fingerprint: str
@@ -49,6 +54,7 @@ class Request(NamedTuple):
     location: str = ""
     problem: str = ""
     images: Images | None = None
+    mismatch: str = ""
 
     @property
     def row_type(self) -> tuple[str, str]:
@@ -139,7 +145,7 @@ def is_covered(request: Request, finished: Iterable[Request]) -> bool:
                 parts.add(other.part)
         elif (has_paths and selects_all) or (has_images and request.part == WHOLE):
             return True
-    return bool(parts) and not _list_missing_slices(parts, within=parse_slice(request.part))
+    return bool(parts) and not list_missing_slices(parts, within=parse_slice(request.part))
 
 
 def describe_gaps(requests: Sequence[Request]) -> dict[str, list[str]]:
@@ -155,9 +161,10 @@ def describe_gaps(requests: Sequence[Request]) -> dict[str, list[str]]:
             affected[request.problem, advice].add(request.fingerprint)
     are_shifted = cache(_are_shifted)
     for (fingerprint, *_), own in by_result.items():
-        if missing := _list_missing_slices({x.part for x in own}):
+        if missing := list_missing_slices({x.part for x in own}):
             cause = f"no joined directory has dataset.slice={_name_first(missing)}"
-            affected[cause, ""].add(fingerprint)
+            mismatch = max(x.mismatch for x in own)
+            affected[cause, MISMATCH_ADVICE.format(mismatch) if mismatch else ""].add(fingerprint)
         if are_shifted(tuple({x.part: x.images for x in own if x.images}.items())):
             cause = "images were added or removed between the runs of two slices"
             affected[cause, " Repeat their commands, and join them again."].add(fingerprint)
@@ -185,7 +192,7 @@ def _are_shifted(slices: tuple[tuple[str, Images], ...]) -> bool:
     return is_shifted
 
 
-def _list_missing_slices(texts: Collection[str], within: tuple[int, int] = (0, 1)) -> list[str]:
+def list_missing_slices(texts: Collection[str], within: tuple[int, int] = (0, 1)) -> list[str]:
     """Return the first missing slices of the division that lacks fewest. 0/2 holds 0/4 and 2/4."""
     slices = set(map(parse_slice, texts))
     sizes = sorted({n for _, n in slices}, reverse=True)

@@ -1,0 +1,89 @@
+"""Say why slices do not add up to one result, and give up those that have been repeated."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import permutations
+from typing import NamedTuple
+
+from ...runtime.run.reuse.join_requests import WHOLE, Request, build_request, list_missing_slices
+from ...studies.base.description import ResultDescription
+from ...studies.base.differences import find_differences, format_differences
+from .directories import Directory
+from .index import RowIndex
+
+FREE_FIELDS = ("images.location", "images.selection.slice", "input.given_preprocessing")
+"""The fields that do not explain why two slices belong to different results."""
+UNKNOWN_CAUSE = "their settings are equal, but another release or other files have computed them"
+
+
+class _PartialResult(NamedTuple):
+    """A result that lacks slices, with the slices that it has and a directory that holds one."""
+
+    request: Request
+    slices: set[str]
+    directory: Directory
+    description: ResultDescription
+
+
+def explain_missing_slices(
+    requests: Sequence[Request], directories: Sequence[Directory]
+) -> list[Request]:
+    """Give the requests a `mismatch` where their missing slices exist under other settings."""
+    by_method: dict[tuple[str, ...], list[_PartialResult]] = defaultdict(list)
+    for result in _iter_partial_results(requests, directories):
+        metric_list = result.description.stored.metric_list
+        metric = metric_list["name"] if metric_list else ""
+        by_method[result.request.method, metric, result.request.objective].append(result)
+    mismatches: dict[tuple[str, ...], str] = {}
+    for results in by_method.values():
+        mismatches |= _find_mismatches(results)
+    return [x._replace(mismatch=mismatches.get(x.result, "")) for x in requests]
+
+
+def withdraw_renamed_slices(index: RowIndex) -> set[str]:
+    """Leave out the rows that their sources have repeated with another `dataset.name`.
+
+    Returns:
+        The fingerprints that the target gives up, because only these sources have supplied them.
+    """
+    for source in index.sources:
+        index.current_N &= ~(
+            index.directory.mark([source]) & index.fingerprint.mark(source.renamed)
+        )
+    target = index.target
+    renamed = {(x.location, fingerprint) for x in index.sources for fingerprint in x.renamed}
+    joined = {(request.location, request.fingerprint) for request in target.join_requests}
+    withdrawn = {x for _, x in joined & renamed} - {x for _, x in joined - renamed}
+    index.current_N &= ~(index.in_target_N & index.fingerprint.mark(withdrawn))
+    return withdrawn
+
+
+def _iter_partial_results(
+    requests: Sequence[Request], directories: Sequence[Directory]
+) -> Iterator[_PartialResult]:
+    slices: dict[tuple[str, ...], set[str]] = defaultdict(set)
+    for request in requests:
+        slices[request.result].add(request.part)
+    origins = {}
+    for directory in directories:  # A source comes after the target, which only has its copy.
+        for description in directory.descriptions:
+            request = build_request(description.stored, description.method.name, "")
+            origins[request.fingerprint, request.selection] = directory, description
+    for request in {x.result: x for x in requests}.values():
+        own, origin = slices[request.result], origins.get((request.fingerprint, request.selection))
+        if origin and WHOLE not in own and list_missing_slices(own):
+            yield _PartialResult(request, own, *origin)
+
+
+def _find_mismatches(results: Sequence[_PartialResult]) -> Mapping[tuple[str, ...], str]:
+    """Describe how each result differs from the most similar one that has other slices."""
+    closest: dict[tuple[str, ...], tuple[int, str]] = {}
+    for own, other in permutations(results, 2):
+        if not own.slices.isdisjoint(other.slices):
+            continue
+        first, second = sorted((own, other), key=lambda result: min(result.slices))
+        differences = find_differences(first.description, second.description, FREE_FIELDS)
+        places = (f"in {result.directory.name}" for result in (first, second))
+        candidate = len(differences), format_differences(differences, *places) or UNKNOWN_CAUSE
+        closest[own.request.result] = min(closest.get(own.request.result, candidate), candidate)
+    return {result: text for result, (_, text) in closest.items()}
