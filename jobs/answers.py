@@ -118,7 +118,9 @@ def _run_evaluations(evaluations: Mapping[str, dict[str, Any]]) -> "dict[str, Ou
     outcomes = {}
     with (
         listen_for_stop(next(iter(evaluations.values()))) as stop,
-        RunSession("evaluate", stop, record=record_command, cells=len(evaluations)) as session,
+        RunSession(
+            "evaluate", stop, record=record_command, cells=len(evaluations), advises=True
+        ) as session,
     ):
         for kind, settings in evaluations.items():
             outcome = session.complete(settings, kind)

@@ -24,10 +24,11 @@ def plan_workers(overrides: list[str], n_images: int, allocation: Allocation) ->
     The program exits unless the command would compute everything in fp32, as the replay does.
     """
     settings, work = compose_settings(overrides), load_work(overrides)
+    n_forwards = work.estimate_forwards(work.expected_rows, ())
     layout = plan_actor_layout(
         settings["cluster"] | {"address": "auto"},  # The limits of this machine do not apply.
         {"CPU": allocation.cores, "GPU": 1, "memory": allocation.host_bytes},
-        workload=build_workload(work, n_images, work.estimate_forwards(work.expected_rows, ())),
+        workload=build_workload(work, n_images, n_forwards, on_gpu=True),
         free_gpu_bytes=allocation.gpu_bytes,
     )
     with tempfile.TemporaryDirectory() as out:

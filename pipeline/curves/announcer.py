@@ -6,18 +6,14 @@ from typing import TYPE_CHECKING, cast
 from ..core.system.counts import format_count, format_subject
 from ..data.shards import Shards
 from ..runtime.run.progress import format_duration_range
-from ..runtime.run.reuse.worklist import ScanCounts, Worklist
-from .estimates import describe_saving
+from ..runtime.run.reuse.worklist import Worklist
 
 if TYPE_CHECKING:
-    from ..models import Model
     from .joint_work import JointWork
     from .work import CurvesWork
 
 MAX_TIMED_PARAMETERS = 200_000_000
 """A larger model is not timed, because that is too slow on the driver's CPU."""
-LONG_RUN_FORWARDS = 10_000
-"""From so many forward passes, a run says what `curve_points` would save."""
 TOKEN_DROP_HINT = (
     "This model is a Vision Transformer. masking=token_drop removes the hidden patches instead of "
     "filling them, as MoXI's paper does, and is faster."
@@ -54,17 +50,12 @@ class RunAnnouncer:
         self.has_announced = True
         work = cast("CurvesWork | JointWork", worklist.work)
         self._print_plan(worklist)
-        is_long = self._estimate_total_forwards(worklist.counts) >= LONG_RUN_FORWARDS
-        if (is_long or not worklist.is_scanned) and worklist.spans:
-            first = next(worklist.build_leases(worklist.spans[:1]))
-            if saving := describe_saving(work, first.missing_rows, list(first.orders)):
-                print(saving, flush=True)
         n_parameters = sum(parameter.numel() for parameter in work.model.module.parameters())
         is_classifier = work.answer is None
         if not is_classifier or n_parameters > MAX_TIMED_PARAMETERS:
             return
         if self.is_local and choose_device() == "cpu":
-            self._print_duration(work.model, worklist.counts)
+            self._print_duration(worklist)
 
     def _print_plan(self, worklist: Worklist) -> None:
         """Print the dataset, the model, the methods, and how many images are already done."""
@@ -91,16 +82,14 @@ class RunAnnouncer:
         if isinstance(work.masking, FLAT_MASKINGS) and can_drop_tokens(work.model, work.players):
             print(TOKEN_DROP_HINT, flush=True)
 
-    def _estimate_total_forwards(self, counts: ScanCounts) -> float:
-        """Estimate the forward passes of all images, even if `counts` covers only a preview."""
-        return counts.forwards * (self.total_images / counts.images if self.total_images else 1)
+    def _print_duration(self, worklist: Worklist) -> None:
+        """Time a sample on this CPU, and set and print the estimated duration of the whole run."""
+        from .duration import estimate_seconds
 
-    def _print_duration(self, model: "Model", counts: ScanCounts) -> None:
-        """Time the model on this CPU, and set and print the estimated duration of the whole run."""
-        from ..preflight import measure_seconds_per_forward
-
-        n_forwards = self._estimate_total_forwards(counts)
-        self.estimated_s = n_forwards * measure_seconds_per_forward(model, n_forwards)
+        scale = self.total_images / worklist.counts.images if self.total_images else 1
+        self.estimated_s = estimate_seconds(worklist, scale)
+        if not self.estimated_s:
+            return
         # The workers may be faster than this process, or slower if other programs use the machine.
         duration = format_duration_range(0.6 * self.estimated_s, 1.6 * self.estimated_s)
         print(f"This will take about {duration}. Ctrl-C stops it and reports the finished images.")

@@ -96,6 +96,7 @@ def compute_and_report(settings: Settings) -> None:
                     stop,
                     record=record_command,
                     on_worklist=announcer,
+                    advises=True,
                     images=announcer.total_images,
                 ) as session,
             ):

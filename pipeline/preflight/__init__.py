@@ -6,6 +6,5 @@
 
 from .checks import check_model_and_data
 from .report import CheckReport
-from .timing import measure_seconds_per_forward
 
-__all__ = ["CheckReport", "check_model_and_data", "measure_seconds_per_forward"]
+__all__ = ["CheckReport", "check_model_and_data"]

@@ -98,7 +98,10 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
     notes = [*model_notes, *check_baseline_code(baseline, evaluation), *notes]
     evaluation |= matched
     further = [prepare_evaluation(other | matched) for other in others]
-    outcome = compute_missing_rows("evaluate", prepare_evaluation(evaluation), further_runs=further)
+    # The baseline decides the settings that would shorten a night.
+    outcome = compute_missing_rows(
+        "evaluate", prepare_evaluation(evaluation), further_runs=further, advises=False
+    )
     report_row_counts(outcome)
     retest = None
     if tests_shortcuts and reference and reference.list_findings():

@@ -36,6 +36,8 @@ def compute_missing_rows(
     preview: Preview | None = None,
     on_scope: Callable[[RowScope], None] | None = None,
     further_runs: Sequence[Mapping[str, Any]] = (),
+    *,
+    advises: bool = True,
 ) -> Outcome:
     """Compute the missing rows of a study, print a summary, and log the run to the tracker.
 
@@ -47,6 +49,7 @@ def compute_missing_rows(
         on_scope: Called with the requested rows of the preview and of the run when each ends, even
             if it ends with an error.
         further_runs: The settings of runs that follow in the same directory, with the same workers.
+        advises: Whether a long run names the settings that would shorten it.
 
     Returns:
         The outcome. The caller must check its `failure`, because too many failed rows do not raise.
@@ -64,6 +67,7 @@ def compute_missing_rows(
             preview=preview,
             on_scope=on_scope,
             further_runs=further_runs,
+            advises=advises,
         )
         print_summary(outcome)
         log_outcome(outcome)

@@ -44,7 +44,7 @@ def test_the_benchmark_of_tf32_refuses_equal_results():
 def test_the_estimate_for_a_gpu_follows_the_plan_of_the_command(demo_shards):
     overrides = [f"dataset={demo_shards}", "model=test_resnet", "model.weights=random"]
     allocation = Allocation(4, 16 * GB, 40 * GB)
-    assert plan_workers(overrides, 500, allocation) == (1, 8 * GB)
+    assert plan_workers(overrides, 100, allocation) == (1, 8 * GB)
     assert plan_workers(overrides, 50_000, allocation) == (4, 2 * GB)
     with pytest.raises(SystemExit, match="would use tf32"):
         plan_workers([*overrides, "engine.precision=tf32"], 500, allocation)

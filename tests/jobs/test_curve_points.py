@@ -2,7 +2,6 @@
 
 import json
 import math
-import re
 import shutil
 from contextlib import chdir
 from pathlib import Path
@@ -13,15 +12,11 @@ import pytest
 import torch
 
 from jobs import aggregate, decide, reevaluate, verify
-from pipeline.curves import announcer
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
 from pipeline.reevaluation.baselines import load_baseline
-from pipeline.runtime.run.session import RunSession
-from tests.jobs.test_run_metrics import SETTINGS as COMMON
 from tests.jobs.test_run_metrics import capture, read_rows, read_table, run_and_count
 from tests.support import pets
-from tests.support.commands import run_job_inline
 
 SETTINGS = ("metrics=[regions,rise,srg,energy]", "players.grid=4")
 POINTS = "curve_points=3"
@@ -93,32 +88,6 @@ def test_the_summary_leaves_out_what_needs_a_whole_curve(outputs):
             assert row[name] is None or math.isnan(row[name]), name
     curves = pq.read_table("few/curves.parquet", filters=[("method", "=", "saliency")])
     assert np.isnan(curves["mean"].to_numpy()).all()
-
-
-@pytest.mark.parametrize(
-    ("setting", "saving"),
-    [
-        ("judge=regions", "81%"),
-        ("metrics=[regions]", "81%"),
-        ("dataset.limit=1", None),
-        (POINTS, None),
-    ],
-)
-def test_a_long_run_says_what_the_setting_would_save(outputs, monkeypatch, capsys, setting, saving):
-    def announce(session, run, worklist, early_stopping):
-        while not worklist.is_scanned:
-            worklist.wait_for_missing_rows()
-        run.study.on_worklist(worklist)
-        raise KeyboardInterrupt
-
-    monkeypatch.setattr(RunSession, "_compute_missing_rows", announce)
-    monkeypatch.setattr(announcer, "LONG_RUN_FORWARDS", 100)
-    arguments = [*COMMON, "methods=[saliency]", "players.grid=7", "out=announced", setting]
-    with pytest.raises(KeyboardInterrupt):
-        run_job_inline("run", *arguments)
-    # An image takes 2 + 1 + 2 * 8 passes instead of 2 + 1 + 2 * 48.
-    match = re.search(r"curve_points=8 would .* (\d+%) fewer", capsys.readouterr().out)
-    assert (match and match[1]) == saving
 
 
 @pytest.mark.thorough

@@ -11,12 +11,14 @@ from unittest.mock import patch
 
 import torch
 
+from pipeline.core.system.torch_state import uses_tf32
 from pipeline.runtime.run.workers.worker import Worker
-from tests.support.computing_gpu import DeviceRules, use_computing_gpus
+from tests.support.computing_gpu import DeviceRules, Event, use_computing_gpus
 from tests.support.processes import RAY_ENVIRONMENT, JobProcess, _encode_call
 
 TOTAL_BYTES, FREE_BYTES = 16 * 2**30, 8 * 2**30
 BUSY_PERCENT = 37
+TF32_SPEEDUP = 2.5
 
 
 def choose_cuda() -> str:
@@ -27,8 +29,30 @@ def measure_free_memory() -> int:
     return FREE_BYTES
 
 
+@contextmanager
+def simulate_tf32() -> Iterator[None]:
+    """While TF32 is on, batches are faster, and linear layers get ten bits of each mantissa."""
+    record, linear = Event.record, torch.nn.functional.linear
+
+    def record_with_speed(event: Event, stream=None) -> None:
+        record(event, stream)
+        event.milliseconds = 1 / TF32_SPEEDUP if uses_tf32(torch.device("cuda")) else 1.0
+
+    def multiply_rounded(x, weight, bias=None):
+        if uses_tf32(x.device):
+            x, weight = (y + (y.half().float() - y).detach() for y in (x, weight))
+        return linear(x, weight, bias)
+
+    with (
+        patch.object(Event, "record", record_with_speed),
+        patch.object(Event, "elapsed_time", lambda event, later: event.milliseconds),
+        patch("torch.nn.functional.linear", multiply_rounded),
+    ):
+        yield
+
+
 class SimulatedCardWorker(Worker):
-    """Writes its memory limits into the card's folder, where a file `exclusive` sets that mode."""
+    """Writes its memory limits into the card's folder. Files `exclusive` and `tf32` set modes."""
 
     def __init__(self, *arguments):
         folder = Path(os.environ["SIMULATED_CARD"])
@@ -51,6 +75,8 @@ class SimulatedCardWorker(Worker):
             patch(target, replacement).start()
         self._simulation = ExitStack()
         self._gpus = self._simulation.enter_context(use_computing_gpus())
+        if (folder / "tf32").exists():
+            self._simulation.enter_context(simulate_tf32())
         super().__init__(*arguments)
 
     async def begin(self, *arguments):

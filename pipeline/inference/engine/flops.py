@@ -3,9 +3,12 @@
 from contextlib import nullcontext
 from typing import Any
 
+import torch
 from torch.utils.flop_counter import FlopCounterMode
 
+from ...models import Model
 from ...models.cpu_passes.conv_fusion import FUSED_FLOP_FORMULAS
+from ...models.layers import make_example_image
 
 
 class _NoModuleTracker(nullcontext):
@@ -24,3 +27,11 @@ class TotalFlopCounter(FlopCounterMode):
     def __init__(self):
         super().__init__(display=False, custom_mapping=FUSED_FLOP_FORMULAS)
         self.mod_tracker: Any = _NoModuleTracker()
+
+
+def count_forward_flops(model: Model) -> int:
+    """Run a model on one image, and return the FLOPs of that pass."""
+    x_1CHW = make_example_image(model.preprocessing["input_size"]).to(model.device, model.dtype)
+    with torch.no_grad(), TotalFlopCounter() as counter:
+        model.module(x_1CHW)
+    return counter.get_total_flops()

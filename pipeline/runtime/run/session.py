@@ -30,6 +30,7 @@ from .reuse.staleness import record_removed_shards
 from .reuse.worklist import ShardSelection, Worklist, select_samples
 from .session_display import SessionDisplay, describe_missing_rows
 from .settings import RunOptions
+from .speed_advice import SpeedAdvisor
 from .status import Status
 from .stopping import StopSignal, listen_for_stop
 from .user_code.versions import UserCode
@@ -93,6 +94,8 @@ def run_study(
     preview: Preview | None = None,
     on_scope: Callable[[RowScope], None] | None = None,
     further_runs: Sequence[Settings] = (),
+    *,
+    advises: bool = False,
 ) -> Outcome:
     """Compute the requested rows of a study that the run directory does not hold yet.
 
@@ -105,6 +108,7 @@ def run_study(
         on_scope: Called with the requested rows of the preview and of the run when each ends, even
             if it ends with an error.
         further_runs: The settings of runs that follow in the same directory, with the same workers.
+        advises: Whether a long run names the settings that would shorten it.
 
     Returns:
         The outcome. The caller must check its `failure`, because too many failed rows do not raise.
@@ -117,7 +121,13 @@ def run_study(
     with (
         listen_for_stop(settings) as stop,
         RunSession(
-            study, stop, record=record, on_worklist=on_worklist, images=images, on_scope=on_scope
+            study,
+            stop,
+            record=record,
+            on_worklist=on_worklist,
+            images=images,
+            on_scope=on_scope,
+            advises=advises,
         ) as session,
     ):
         return session.complete_after_preview(settings, preview, further_runs)
@@ -139,6 +149,7 @@ class RunSession(ExitStack):
         on_scope: Called with the requested rows of each run when it ends, even with an error.
         record_scope: Whether the runs become the directory's last command, which `rows=last` shows.
         complete_rows: Whether the rows of earlier releases get the columns that they lack.
+        advises: Whether a long run names the settings that would shorten it.
 
     Attributes:
         study: The session's own study. A step may compute a helper study instead.
@@ -158,6 +169,7 @@ class RunSession(ExitStack):
         on_scope: Callable[[RowScope], None] | None = None,
         record_scope: bool = True,
         complete_rows: bool = True,
+        advises: bool = False,
     ):
         super().__init__()
         self.study = StudyRuns(study, record, record_scope, on_worklist, on_scope, images)
@@ -168,6 +180,7 @@ class RunSession(ExitStack):
 
         self.model = DriverModel()
         self._display = SessionDisplay(cells)
+        self._advisor = SpeedAdvisor(cells, stop) if advises else None
         self._locked_out = ""
         self._locked: LockedDirectory
         self._directory_stack = self.enter_context(ExitStack())
@@ -495,7 +508,10 @@ class RunSession(ExitStack):
         pool = self._workers.wait_for_pool(run.settings)
         self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
         self.stop.raise_before_work()
-        if workload := describe_workload(worklist, run.study.images):
+        if self._advisor is not None:  # The first worker still has its card to itself.
+            self._advisor.advise(run.settings, worklist, pool, run.study.images)
+        shares_gpus = pool.layout.uses_gpus and not run.options.is_in_process
+        if workload := describe_workload(worklist, run.study.images, on_gpu=shares_gpus):
             pool.fit_layout(workload)
         self._display.open_progress(run.options.out, run.study.name, pool.layout.describe())
 

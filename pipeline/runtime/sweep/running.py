@@ -78,7 +78,9 @@ class _SweepRunner:
         outcomes: dict[str, Outcome] = {}
         with (
             listen_for_stop(valid_cells[0].settings) as stop,
-            RunSession(self.study, stop, record=self.record, cells=len(valid_cells)) as session,
+            RunSession(
+                self.study, stop, record=self.record, cells=len(valid_cells), advises=True
+            ) as session,
         ):
             for cell in _group_by_directory_and_model(valid_cells):
                 outcomes[cell.name] = self._run_cell(session, cell)
@@ -102,7 +104,7 @@ class _SweepRunner:
         strategy = strategy.resolve_direction(load_study(self.study), settings)
         with (
             listen_for_stop(settings) as stop,
-            RunSession(self.study, stop, record=self.record) as session,
+            RunSession(self.study, stop, record=self.record, advises=True) as session,
         ):
             session.lock_run_directory(settings)
 

@@ -26,7 +26,8 @@ from .summary import Conclusion, FirstText, StudySummary
 
 if TYPE_CHECKING:
     from ...models import Model
-    from .work import Work
+    from .forecast import Forecast
+    from .work import RequestedRows, Work
 
 OnTable = Callable[[FirstText], None]
 
@@ -88,6 +89,15 @@ def build_work(
         )
     model = apply_ranking_setting(settings, device, model)
     return _import_study_module(study, "build").build(settings, device, model)
+
+
+def build_forecast(
+    work: "Work", requested: "RequestedRows", known: "RequestedRows"
+) -> "Forecast | None":
+    """Return the forecast for an image's rows and stored orders. Only the main job has one."""
+    if work.kind.study != "evaluate":
+        return None
+    return _import_study_module("evaluate", "estimates").CurvesForecast(work, requested, known)
 
 
 def get_study_name(settings: Mapping[str, Any]) -> str:
@@ -198,6 +208,6 @@ def find_study_package(study: str) -> str | None:
 
 
 def _import_study_module(study: str, module_name: str) -> ModuleType:
-    """Import the module `rows`, `build` or `study` of a study, or a plugin's only module."""
+    """Import a module of a study, such as `rows`, or a plugin's only module."""
     package = find_study_package(study)
     return import_module(f"...{package}.{module_name}" if package else study, __package__)

@@ -5,6 +5,7 @@ import re
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Any
 
 import ray
@@ -36,7 +37,7 @@ class ActorPool(WorkerPool):
         layout = plan_actor_layout(
             self.settings["cluster"],
             model=self.settings["model"],
-            workload=workload,
+            workload=replace(workload, running_per_gpu=self.layout.workers_per_gpu),
             free_gpu_bytes=self.layout.free_gpu_bytes,
         )
         self.change_layout(layout)

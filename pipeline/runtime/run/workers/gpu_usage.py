@@ -68,7 +68,7 @@ def _choose_advice(reports: Sequence[ActorReport], busy: float, n_gpus: int, n_f
     """Say what has limited a run. No more than `n_fitting` workers are advised for a GPU."""
     if busy >= BUSY_FRACTION:
         return "More GPUs would make the run faster."
-    if fmean(report.counters.images for report in reports) < MIN_IMAGES_PER_GPU_WORKER / 2:
+    if fmean(report.counters.images for report in reports) < MIN_IMAGES_PER_GPU_WORKER:
         return "A run with more images would fill the batches better."
     n_advised = min(n_fitting, 2 * len(reports) // n_gpus)
     if n_advised * n_gpus <= len(reports):

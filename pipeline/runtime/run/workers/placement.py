@@ -63,10 +63,22 @@ class ActorLayout:
     fitting_workers_per_gpu: int = 1
     is_in_process: bool = False
 
+    @property
+    def uses_gpus(self) -> bool:
+        """Whether any actor has a GPU."""
+        return "num_gpus" in self.groups[0].resources
+
+    @property
+    def workers_per_gpu(self) -> int:
+        """The number of actors that share a GPU."""
+        if not self.divides_gpus:
+            return 1
+        return _count_actors_per_gpu(self.groups[0].resources["num_gpus"])
+
     def with_whole_gpus(self) -> "ActorLayout":
         """Return the layout with one actor on each of the GPUs that its actors share."""
         shared, *others = self.groups
-        n_gpus = math.ceil(shared.actors / _count_actors_per_gpu(shared.resources["num_gpus"]))
+        n_gpus = math.ceil(shared.actors / self.workers_per_gpu)
         whole = ActorGroup(actors=n_gpus, resources={**shared.resources, "num_gpus": 1.0})
         return replace(self, groups=(whole, *others), divides_gpus=False, fitting_workers_per_gpu=1)
 

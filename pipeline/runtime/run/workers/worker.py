@@ -30,13 +30,14 @@ from .worker_output import capture_output
 
 if TYPE_CHECKING:
     from ..user_code.examiner import Examiner
+    from .tf32_trial import Tf32Trial
 
 
 class Worker:
     """Loads a model once, and then computes images with it for one run after another.
 
     For each run the driver calls `begin`, then `exchange` repeatedly, and finally `close`. Before
-    that, it may call `examine` on one worker.
+    that, it may call `examine` and `try_tf32` on one worker.
 
     The constructor changes the working directory, the environment, the output streams and the
     settings of PyTorch for its whole process.
@@ -85,6 +86,13 @@ class Worker:
         self._output.is_enabled = True
         reply = await asyncio.to_thread(self.core.examine, study, settings, question)
         return reply, self.core.calls.take_warnings()
+
+    async def try_tf32(
+        self, study: str, settings: Settings, leases: Sequence[Lease]
+    ) -> "Tf32Trial | None":
+        """Time some images of the next run in fp32 and in TF32."""
+        admit_stored_functions(settings, Storage(read_options(RunOptions, settings).out))
+        return await asyncio.to_thread(self.core.try_tf32, study, settings, leases)
 
     async def take_output(self) -> str:
         """Return the lines that the user's code has printed since the previous call."""

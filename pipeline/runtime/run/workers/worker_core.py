@@ -1,6 +1,6 @@
 """What a worker does for a run, whether it is an actor of Ray or the command's own process."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
@@ -15,13 +15,14 @@ from ....inference.engine import Engine
 from ....inference.engine.image_limit import count_fitting_images, measure_usable_memory
 from ....models import Model
 from ....studies.base.work import build_provenance
-from ..schedule import ActorReport
+from ..schedule import ActorReport, Lease
 from ..settings import RunOptions
 from ..user_code.examiner import Examiner, iter_placed_subjects
 from ..user_code.trial_calls import TrialCalls
 from .gpu_usage import BusyMeter
 from .image_pipeline import EngineThread, ImagePipeline
 from .placement import ActorLayout
+from .tf32_trial import Tf32Trial, compare_precisions
 
 TENSOR_MEMORY_FRACTION = 0.75
 """The part of a worker's share of a GPU that its tensors may take. CUDA itself needs the rest."""
@@ -72,6 +73,10 @@ class WorkerCore:
         reply = question(self._open_examiner(study, settings))
         release_cached_memory(self.model.device)  # A Python caller may need the card next.
         return reply
+
+    def try_tf32(self, study: str, settings: Settings, leases: Sequence[Lease]) -> Tf32Trial | None:
+        """Time some images of the next run in fp32 and in TF32, if this worker's card has TF32."""
+        return self.examine(study, settings, lambda x: compare_precisions(x.work, leases))
 
     def begin(
         self,

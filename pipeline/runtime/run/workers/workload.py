@@ -1,7 +1,7 @@
 """Choose the workers for each core or GPU from the size of a run, where no setting does so.
 
-One Python process cannot feed a GPU with the small requests of a search, and two CPU workers of one
-thread are faster than one worker of two. But each worker takes memory, and seconds to start.
+One Python process cannot feed a GPU with a small model, and two CPU workers of one thread are
+faster than one worker of two. But each worker takes memory, and seconds to start.
 """
 
 import math
@@ -26,7 +26,18 @@ ASSUMED_GPU_BYTES = 16 * 2**30
 ASSUMED_BYTES_PER_CORE = 2 * 2**30
 """Nor can it see the memory of nodes that an autoscaler has yet to add."""
 MAX_WORKERS_PER_GPU = 8
-MIN_IMAGES_PER_GPU_WORKER = 256
+MIN_IMAGES_PER_GPU_WORKER = 64
+"""Fewer images would not fill a worker's batches."""
+MIN_HOST_S_PER_GPU_WORKER = 10.0
+"""Less work would not repay a worker's start."""
+HOST_S_PER_IMAGE = 0.01
+HOST_S_PER_FORWARD = 1e-4
+"""The time for decoding, and for searching and launching, as `benchmarks.gpu` finds them."""
+HOST_HEADROOM = 2.0
+"""The workers could feed a GPU this many times over, because their pauses sometimes coincide."""
+GPU_FLOPS = 40e12
+"""A fast card in fp32. On a slower card, the surplus workers cost only memory."""
+TF32_SPEEDUP, HALF_SPEEDUP = 4, 8
 MIN_IMAGES_PER_CPU_WORKER = 8
 MIN_FORWARDS_PER_CPU_WORKER = 5000
 
@@ -40,12 +51,16 @@ class Workload:
         forwards: Their estimated forward passes.
         worker_bytes: The estimated memory of a worker.
         can_share_gpu: Whether a part of a GPU's memory is known to be enough for a worker.
+        gpu_s: The time in which a fast GPU does the arithmetic of all passes, or 0 if unknown.
+        running_per_gpu: The workers that an earlier run has left on each GPU.
     """
 
     images: float
     forwards: float
     worker_bytes: int
     can_share_gpu: bool
+    gpu_s: float = 0.0
+    running_per_gpu: int = 1
 
     def suits_one_worker_per_core(self, nodes: Sequence[Resources]) -> bool:
         """Check whether there are enough work and memory for a CPU worker on each core."""
@@ -57,10 +72,19 @@ class Workload:
         )
 
     def count_workers_per_gpu(self, nodes: Sequence[Resources], gpu_bytes: int) -> int:
-        """Count the workers that fit on each GPU, and that have enough images."""
+        """Count the workers that keep each GPU busy, as far as they fit and have enough work.
+
+        Running workers are kept, because another number would restart all of them.
+        """
         n_gpus = sum(node.get("GPU", 0) for node in nodes)
-        n_with_images = self.images / (n_gpus * MIN_IMAGES_PER_GPU_WORKER)
-        return max(1, int(min(n_with_images, self.count_fitting_workers(nodes, gpu_bytes))))
+        host_s = HOST_S_PER_IMAGE * self.images + HOST_S_PER_FORWARD * self.forwards
+        n_useful = min(
+            math.ceil(HOST_HEADROOM * host_s / self.gpu_s) if self.gpu_s else math.inf,
+            self.images / (n_gpus * MIN_IMAGES_PER_GPU_WORKER),
+            host_s / (n_gpus * MIN_HOST_S_PER_GPU_WORKER),
+        )
+        n_wanted = max(int(n_useful), self.running_per_gpu)
+        return min(n_wanted, self.count_fitting_workers(nodes, gpu_bytes))
 
     def count_fitting_workers(self, nodes: Sequence[Resources], gpu_bytes: int) -> int:
         """Count the workers for which each GPU has cores, and free memory on host and card."""
@@ -77,7 +101,9 @@ class Workload:
         return max(1, int(n_workers))
 
 
-def describe_workload(worklist: "Worklist", min_images: int = 0) -> Workload | None:
+def describe_workload(
+    worklist: "Worklist", min_images: int = 0, *, on_gpu: bool = False
+) -> Workload | None:
     """Return the workload of a worklist, or None if its study needs the plain layout of workers.
 
     A preview gives the size of the run that follows it as `min_images`.
@@ -85,21 +111,44 @@ def describe_workload(worklist: "Worklist", min_images: int = 0) -> Workload | N
     work, counts = worklist.work, worklist.counts
     if not work.adapts_to_load:
         return None
-    n_images = max(counts.missing_images + _estimate_unscanned_images(worklist), min_images)
-    return build_workload(work, n_images, counts.forwards / counts.missing_images)
+    n_images = max(estimate_missing_images(worklist), min_images)
+    return build_workload(work, n_images, counts.forwards / counts.missing_images, on_gpu=on_gpu)
 
 
-def build_workload(work: "Work", n_images: float, forwards_per_image: float) -> Workload:
-    """Return the workload of some images, with the memory that the work's model needs."""
+def build_workload(
+    work: "Work", n_images: float, forwards_per_image: float, *, on_gpu: bool
+) -> Workload:
+    """Return the workload of some images, with the memory and arithmetic of the work's model."""
     weight_bytes = sum(weight.nbytes for weight in work.model.module.parameters())
     input_bytes = 4 * math.prod(work.model.preprocessing["input_size"])
     model_bytes = COPIES_OF_WEIGHTS * weight_bytes + ACTIVATIONS_PER_INPUT_BYTE * input_bytes
+    n_forwards = n_images * forwards_per_image
     return Workload(
         images=n_images,
-        forwards=n_images * forwards_per_image,
+        forwards=n_forwards,
         worker_bytes=MIN_WORKER_BYTES + model_bytes,
         can_share_gpu=work.can_share_gpu,
+        gpu_s=n_forwards * _estimate_gpu_seconds(work) if on_gpu and work.can_share_gpu else 0.0,
     )
+
+
+def estimate_missing_images(worklist: "Worklist") -> float:
+    """Return the number of images to compute, including those of shards that are not scanned."""
+    return worklist.counts.missing_images + _estimate_unscanned_images(worklist)
+
+
+def _estimate_gpu_seconds(work: "Work") -> float:
+    """Estimate the time of one pass on a fast GPU, from a pass of the driver's model on the CPU."""
+    from ....inference.engine.flops import count_forward_flops
+    from ....inference.masking.token_drop import TokenDrop
+
+    model, speedup = work.model, 1
+    if model.dtype.itemsize < 4 or model.ranking != "fp32":
+        speedup = HALF_SPEEDUP
+    elif model.allows_tf32:
+        speedup = TF32_SPEEDUP
+    token_share = 0.5 if isinstance(work.search_masking, TokenDrop) else 1
+    return token_share * count_forward_flops(model) / (speedup * GPU_FLOPS)
 
 
 def _estimate_unscanned_images(worklist: "Worklist") -> float:

@@ -4,17 +4,24 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from torch import nn
 
 from pipeline.attribution.methods.random import Random
 from pipeline.attribution.methods.subset import Subset
 from pipeline.attribution.scores.target import Target
 from pipeline.attribution.searches.greedy import Greedy
 from pipeline.core.counters import Counters
+from pipeline.models import Model
 from pipeline.runtime.run.reuse.worklist import ScanCounts
 from pipeline.runtime.run.schedule import ActorReport
 from pipeline.runtime.run.workers import actors, placement
 from pipeline.runtime.run.workers.gpu_usage import describe_gpu_usage
-from pipeline.runtime.run.workers.workload import Workload, describe_workload
+from pipeline.runtime.run.workers.workload import (
+    GPU_FLOPS,
+    Workload,
+    build_workload,
+    describe_workload,
+)
 from tests.support.one_image import build_curves_work
 
 GB = 2**30
@@ -55,7 +62,8 @@ def test_a_large_run_gets_a_worker_for_each_core(workload, settings, expected):
         ({}, LARGE, {}, (16, 0.125)),
         ({"CPU": 6.0}, LARGE, {}, (6, 0.3333)),
         ({"memory": 8 * GB}, LARGE, {}, (4, 0.5)),
-        ({}, replace(LARGE, images=600), {}, (2, 1)),
+        ({}, replace(LARGE, images=200), {}, (2, 1)),
+        ({}, replace(LARGE, images=500, forwards=10_000), {}, (2, 1)),
         ({}, replace(LARGE, worker_bytes=10 * GB), {}, (2, 1)),
         ({}, replace(LARGE, can_share_gpu=False), {}, (2, 1)),
         ({}, LARGE, {"gpus_per_actor": 1.0}, (2, 1)),
@@ -67,6 +75,41 @@ def test_a_large_run_gets_a_worker_for_each_core(workload, settings, expected):
 def test_workers_share_a_gpu_within_its_cores_and_memory(node, workload, settings, expected):
     (group,) = plan(GPU_NODE | node, workload, **settings).groups
     assert (group.actors, group.resources["num_gpus"]) == expected
+
+
+@pytest.mark.parametrize(
+    ("gflops_per_pass", "n_images", "expected"),
+    [(35, 500, 1), (35, 50_000, 1), (8.2, 500, 2), (8.2, 50_000, 2), (1, 500, 3), (1, 50_000, 8)],
+)
+def test_a_card_gets_more_workers_the_less_work_its_model_is(gflops_per_pass, n_images, expected):
+    """These are ViT-B, ResNet-50 and a small transformer, with the default run's 660 passes."""
+    forwards = 660 * n_images
+    gpu_s = forwards * gflops_per_pass * 1e9 / GPU_FLOPS
+    workload = replace(LARGE, images=n_images, forwards=forwards, gpu_s=gpu_s)
+    assert plan(CPU_NODE | {"GPU": 1.0}, workload).groups[0].actors == expected
+
+
+def test_the_work_of_a_card_follows_from_the_flops_and_the_precision():
+    layers = nn.Conv2d(3, 8, 4, 4, bias=False), nn.Flatten(), nn.Linear(8 * 7 * 7, 10, bias=False)
+    preprocessing = {"input_size": (3, 28, 28), "mean": (0.5,) * 3, "std": (0.5,) * 3}
+    model = Model(module=nn.Sequential(*layers).requires_grad_(False), preprocessing=preprocessing)
+    flops = 2 * 8 * 7 * 7 * (3 * 4 * 4 + 10)
+
+    def estimate(model):
+        return build_workload(build_curves_work(model), 10, 100, on_gpu=True).gpu_s
+
+    assert estimate(model) == pytest.approx(1000 * flops / GPU_FLOPS)
+    assert estimate(replace(model, allows_tf32=True)) == pytest.approx(estimate(model) / 4)
+
+
+def test_a_lighter_cell_of_a_sweep_keeps_the_running_workers(monkeypatch):
+    monkeypatch.setattr("ray.cluster_resources", lambda: GPU_NODE)
+    monkeypatch.setattr("ray.nodes", list)
+    pool = actors.ActorPool({"cluster": CLUSTER, "model": {}}, plan(GPU_NODE, LARGE))
+    pool.fit_layout(replace(LARGE, gpu_s=1e6))
+    assert pool.layout.groups[0].actors == 16
+    pool.fit_layout(replace(LARGE, can_share_gpu=False))
+    assert pool.layout.groups[0].actors == 2
 
 
 def test_a_plugin_keeps_a_whole_gpu(small_model):

@@ -1,0 +1,84 @@
+"""Time a few masked images that stand for all forward passes of a run."""
+
+import time
+from collections.abc import Generator, Mapping, Sequence
+from typing import NamedTuple
+
+import torch
+from torch import Tensor
+
+from ...models import Model
+from ..engine import Engine
+from ..masking import Masking
+from ..players import View
+from .outputs import Outputs
+from .queries import Coalitions
+from .session import EngineCoroutine, ImageSession
+
+
+class TimedPasses(NamedTuple):
+    """The device time of a run's average pass, and the outputs of each image under each masking."""
+
+    seconds_per_forward: float
+    outputs: list[Outputs]
+
+
+class PassSample:
+    """Runs the same masked images again and again, including the work of their maskings.
+
+    Args:
+        model: The model, on the device to be timed.
+        views: The images. Each is explained for its predicted class.
+        regions_HW: The players of every image.
+        forwards: The passes that an image of the run takes under each masking.
+
+    Attributes:
+        preparation_s: The time in which all maskings prepare one image, such as by blurring it.
+    """
+
+    def __init__(
+        self,
+        model: Model,
+        views: Sequence[View],
+        regions_HW: Tensor,
+        forwards: Mapping[Masking, float],
+    ):
+        self._engine = Engine(model, counts_flops=False)
+        self._shares = {masking: n / sum(forwards.values()) for masking, n in forwards.items()}
+        self._sessions = [ImageSession(model, view, regions_HW, "") for view in views]
+        started_at = time.monotonic()
+        for masking in forwards:
+            self._run([session.prepare(masking) for session in self._sessions])
+        self.preparation_s = (time.monotonic() - started_at) / len(views)
+        masking = next(iter(forwards))
+        self._run([session.evaluate_full_image(masking, None) for session in self._sessions])
+
+    def time_passes(self, rows_per_image: int) -> TimedPasses:
+        """Evaluate coalitions whose sizes are spread evenly, as those of a curve are."""
+        outputs: list[Outputs] = []
+        seconds_per_forward = 0.0
+        for masking, share in self._shares.items():
+            results = self._run([_evaluate(x, masking, rows_per_image) for x in self._sessions])
+            results.sort(key=lambda result: self._sessions.index(result[0]))
+            outputs += [own_outputs for _, own_outputs, _ in results]
+            seconds = sum(own_seconds for _, _, own_seconds in results)
+            seconds_per_forward += share * seconds / (len(results) * rows_per_image)
+        return TimedPasses(seconds_per_forward, outputs)
+
+    def _run(self, tasks: list[EngineCoroutine]) -> list:
+        return list(self._engine.run(tasks, in_flight=len(tasks)))
+
+
+def _evaluate(
+    session: ImageSession, masking: Masking, n_rows: int
+) -> EngineCoroutine[tuple[ImageSession, Outputs, float]]:
+    """Evaluate prefixes of a fixed random order, and return the outputs with their device time."""
+    n_players = len(session.share_N)
+    rank_N = torch.randperm(n_players, generator=torch.Generator().manual_seed(0))
+    size_C = (torch.arange(n_rows) + 0.5) * n_players / n_rows
+
+    def query() -> Generator[Coalitions, Outputs, Outputs]:
+        return (yield Coalitions(rank_N < size_C[:, None]))
+
+    outputs, cost = yield from session.play(query(), masking)
+    return session, outputs, cost.seconds

@@ -1,0 +1,20 @@
+"""What a study can tell about the cost of a run before it starts."""
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from ...data import SampleRef
+    from ...inference.game.pass_sample import PassSample
+
+
+class Forecast(Protocol):
+    """The cost of the rows that an image lacks. `registry.build_forecast` returns it."""
+
+    def describe_saving(self) -> str:
+        """Name a setting that would save many forward passes, or return an empty text."""
+        ...
+
+    def sample_passes(self, refs: "Sequence[SampleRef]") -> "PassSample | None":
+        """Prepare the readable images for timing, or return None if they cannot be timed."""
+        ...

@@ -1,0 +1,75 @@
+"""The estimated duration of a run includes the cost of its maskings."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from pipeline.curves import announcer
+from pipeline.inference.engine import device
+from pipeline.inference.game import pass_sample
+from pipeline.inference.masking.blur import Blur
+from pipeline.inference.masking.linear_imputation import LinearImputation
+from pipeline.inference.masking.pixel_masking import PixelMasking
+from tests.support.commands import run_job_inline
+
+IMAGES = 2
+PIXELS = "metrics=[smdl_iclr] metrics.smdl_iclr.deletion_masking=linear_imputation"
+
+
+@pytest.fixture
+def estimate(demo_shards, tmp_path, monkeypatch):
+    """On its clock, an imputed image takes a second, a blur 1,000 s, and nothing else any time."""
+    now, estimates = [0.0], []
+    fill = Blur.fill
+
+    def impute(masking, model, parts):
+        now[0] += sum(map(len, parts))
+        return PixelMasking.compose(masking, model, parts)
+
+    def blur(*arguments):
+        now[0] += 1000
+        return fill(*arguments)
+
+    def stop(low_s, high_s):
+        estimates.append(high_s / 1.6)
+        raise KeyboardInterrupt
+
+    def read_clock():
+        now[0] += 1e-6
+        return now[0]
+
+    clock = SimpleNamespace(perf_counter=read_clock, monotonic=read_clock)
+    monkeypatch.setattr(device, "time", clock)
+    monkeypatch.setattr(pass_sample, "time", clock)
+    monkeypatch.setattr(LinearImputation, "compose", impute)
+    monkeypatch.setattr(Blur, "fill", blur)
+    monkeypatch.setattr(announcer, "format_duration_range", stop)
+
+    def run(*settings):
+        arguments = [f"dataset={demo_shards}", f"dataset.limit={IMAGES}", f"out={tmp_path}"]
+        arguments += ["model=test_resnet", "model.weights=random", "players.grid=4"]
+        with pytest.raises(KeyboardInterrupt):
+            run_job_inline("run", *arguments, *settings)
+        return estimates.pop() / IMAGES
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected_s"),
+    [
+        ("methods=[random_0] masking@curve_masking=linear_imputation", 2 * 15),
+        ("methods=[random_0] curve_maskings=[linear_imputation]", 2 * 15),
+        ("methods=[random_0] masking@curve_masking=linear_imputation curve_points=5", 2 * 5),
+        (f"methods=[random_0] {PIXELS}", 9),
+        (
+            "methods=[moxi_insertion] masking=linear_imputation masking@curve_masking=zero",
+            16 * 17 / 2,
+        ),
+        ("methods=[integrated_gradients] masking=linear_imputation", 2 * 15),
+        ("methods=[random_0] masking@curve_masking=blur", 1000),
+    ],
+)
+def test_each_pass_is_timed_under_its_own_masking(estimate, settings, expected_s):
+    """The ends of the curves add up to three passes."""
+    assert estimate(*settings.split()) == pytest.approx(expected_s, abs=3.5)

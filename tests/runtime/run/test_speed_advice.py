@@ -1,0 +1,137 @@
+"""A long run says at its start what would shorten it, and still computes what was requested."""
+
+import re
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from pipeline.core.storage import RunDir
+from pipeline.curves.rows import CURVES
+from pipeline.runtime.run import speed_advice
+from pipeline.runtime.run.workers import tf32_trial
+from tests.support import simulated_card
+from tests.support.commands import run_job_inline
+from tests.support.processes import JobProcess
+
+TRIAL = re.compile(
+    r"tf32 would make the forward passes (\S+) times as fast.* on (\d+) masked images, it changed "
+    r"the explained probability by up to (\S+),"
+)
+MODEL = ("model=test_resnet", "model.weights=random", "model.preprocessing.input_size=[3,28,28]")
+SHORT_RUN_FORWARDS = 100
+
+
+@pytest.fixture
+def arguments(demo_shards, monkeypatch, without_report):
+    """Two images make a long run."""
+    monkeypatch.setattr(speed_advice, "LONG_RUN_FORWARDS", SHORT_RUN_FORWARDS)
+    monkeypatch.setattr(speed_advice, "TF32_TRIAL_FORWARDS", SHORT_RUN_FORWARDS)
+    return [f"dataset={demo_shards}", "dataset.limit=2", "methods=[saliency]", *MODEL]
+
+
+@pytest.fixture
+def card(monkeypatch):
+    monkeypatch.setattr(tf32_trial, "ROWS_PER_IMAGE", 4)
+    with simulated_card.give_this_process_a_card(), simulated_card.simulate_tf32():
+        yield
+
+
+def read_curves(out: Path) -> dict[tuple[str, str], list[float]]:
+    rows = RunDir(str(out), CURVES).read(["key", "objective", "probability"]).to_pylist()
+    return {(row["key"], row["objective"]): row["probability"] for row in rows}
+
+
+def check_trial(output: str, n_passes: int) -> None:
+    ((speedup, passes, change),) = TRIAL.findall(output)
+    assert float(speedup) == simulated_card.TF32_SPEEDUP
+    assert int(passes) == n_passes
+    assert 0 < float(change) < 1e-3
+
+
+@pytest.mark.parametrize(
+    ("command", "savings"),
+    [
+        ("run judge=regions", ["81%"]),
+        ("run metrics=[regions]", ["81%"]),
+        ("evaluate", ["81%"]),
+        ("evaluate --multirun dataset.limit=1 masking=zero,blur", ["81%"]),
+        ("run dataset.limit=1", []),
+        ("run curve_points=3", []),
+    ],
+)
+def test_a_long_command_says_once_what_curve_points_would_save(
+    command, savings, arguments, tmp_path, capsys
+):
+    job, *settings = command.split()
+    run_job_inline(job, *arguments, *settings, f"out={tmp_path}")
+    output = capsys.readouterr().out
+    # An image takes 2 + 1 + 2 * 8 passes instead of 2 + 1 + 2 * 48.
+    assert re.findall(r"curve_points=8 would .* (\d+%) fewer", output) == savings
+    assert "tf32" not in output
+
+
+@pytest.mark.usefixtures("card")
+def test_the_trial_in_this_process_leaves_the_rows_in_fp32(
+    arguments, tmp_path, capsys, monkeypatch
+):
+    run = partial(run_job_inline, "evaluate", *arguments)
+    run(f"out={tmp_path}/tried")
+    check_trial(capsys.readouterr().out, n_passes=2 * 4)
+    run(f"out={tmp_path}/tf32", "engine.precision=tf32")
+    monkeypatch.setattr(speed_advice, "TF32_TRIAL_FORWARDS", 1000)
+    run(f"out={tmp_path}/short")
+    assert "would make" not in capsys.readouterr().out
+    assert read_curves(tmp_path / "tried") == read_curves(tmp_path / "short")
+    assert read_curves(tmp_path / "tried") != read_curves(tmp_path / "tf32")
+
+
+@pytest.mark.usefixtures("card")
+def test_a_card_without_tf32_gets_no_trial(arguments, tmp_path, capsys, monkeypatch):
+    older_card = SimpleNamespace(total_memory=2**34, major=7, minor=5, name="card")
+    with monkeypatch.context() as patches:
+        patches.setattr("torch.cuda.get_device_properties", lambda _: older_card)
+        run_job_inline("evaluate", *arguments, f"out={tmp_path}")
+    assert "engine.precision" not in capsys.readouterr().out
+
+
+@pytest.mark.usefixtures("card")
+def test_a_failed_trial_does_not_end_the_run(arguments, tmp_path, capsys, monkeypatch):
+    def fail(*_):
+        raise RuntimeError("No kernel")
+
+    monkeypatch.setattr(tf32_trial, "_summarize_changes", fail)
+    assert run_job_inline("evaluate", *arguments, f"out={tmp_path}") == 0
+    assert "its trial has failed: No kernel." in capsys.readouterr().out
+    assert len(read_curves(tmp_path)) == 4
+
+
+def test_a_small_gain_is_not_advised():
+    trial = tf32_trial.Tf32Trial(1.08, 128, 0.002, 0, is_scalar=True)
+    assert speed_advice.describe_tf32_trial(trial) == (
+        "engine.precision=tf32 would make the forward passes 1.1 times as fast on this GPU, which "
+        "is not worth it. In a trial on 128 masked images, it changed the output by up to 0.002."
+    )
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("forked_processes")
+def test_a_worker_of_ray_makes_one_trial_for_a_sweep(demo_shards, tmp_path):
+    (tmp_path / "tf32").touch()
+    thresholds = {
+        f"{speed_advice.__name__}.{name}": SHORT_RUN_FORWARDS
+        for name in ("LONG_RUN_FORWARDS", "TF32_TRIAL_FORWARDS")
+    }
+    arguments = [f"dataset={demo_shards}", "dataset.limit=1", "methods=[random_0]", *MODEL]
+    job = JobProcess(
+        *("evaluate", "--multirun", *arguments, "masking=zero,blur", f"out={tmp_path}/run"),
+        "tracking=disabled",
+        env=simulated_card.build_card_environment(tmp_path),
+        patched=simulated_card.DRIVER_PATCHES | thresholds,
+    )
+    output = job.wait()
+    assert job.returncode == 0, output
+    check_trial(output, n_passes=tf32_trial.ROWS_PER_IMAGE)
+    assert output.count("curve_points=8 would") == 1
+    assert output.index("engine.precision=tf32") < output.index("Computing on 1 GPU")
