@@ -18,9 +18,10 @@ a table of predictions, model.weights names the new table. See docs/regression-c
 import sys
 from typing import Any
 
+from pixel_quorum.core.components.limits import check_limits
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.runtime.config import entry_point
-from pixel_quorum.runtime.config.job_schemas import ReevaluateConfig
+from pixel_quorum.runtime.config.job_schemas import PromotionConfig, ReevaluateConfig
 
 EXIT_STATUS_BY_VERDICT = {"pass": 0, "regression": 3, "inconclusive": 0}
 STRICT_INCONCLUSIVE_EXIT_STATUS = 4
@@ -37,6 +38,7 @@ def main(settings: dict[str, Any]) -> None:
 
     config = read_options(ReevaluateConfig, settings)
     if config.promote:
+        check_limits(settings, schema=PromotionConfig)
         promote_baseline(settings)
         return
     result = check_checkpoint(settings)

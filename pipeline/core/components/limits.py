@@ -48,11 +48,13 @@ class Limit(NamedTuple):
         holds: A function that returns whether a value meets the condition.
         is_local: Whether the condition inspects this machine. Such a condition is skipped for jobs
             that will run elsewhere.
+        explain: A function that returns further sentences about a value that is refused.
     """
 
     description: str
     holds: Callable[[Any], bool]
     is_local: bool = False
+    explain: Callable[[Any], str] | None = None
 
 
 def setting(
@@ -176,7 +178,9 @@ def check_limits(
             continue
         if not limit.holds(value):
             text = value if schema else repr(value)
-            raise UsageError(f"{full_key}={text}: The value must be {limit.description}.")
+            details = limit.explain(value) if limit.explain else ""
+            message = f"{full_key}={text}: The value must be {limit.description}. {details}"
+            raise UsageError(message.rstrip())
 
 
 def _get_limit(field: dataclasses.Field) -> Limit | None:

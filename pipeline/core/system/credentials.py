@@ -12,6 +12,9 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from .files import write_atomically
+
+RAY_TOKEN_FILE = "~/.ray/auth_token"
 REDACTED = "***"
 MIN_SECRET_LENGTH = 8
 """Shorter values of environment variables are not searched for, as they may be ordinary words."""
@@ -55,7 +58,7 @@ def read_ray_token() -> str | None:
     Returns:
         The value of `RAY_AUTH_TOKEN`, otherwise the content of Ray's token file, otherwise None.
     """
-    path = Path(os.path.expanduser(os.environ.get("RAY_AUTH_TOKEN_PATH") or "~/.ray/auth_token"))
+    path = Path(os.path.expanduser(os.environ.get("RAY_AUTH_TOKEN_PATH") or RAY_TOKEN_FILE))
     with suppress(OSError):  # The file is missing or belongs to another user.
         if path.stat().st_mode & 0o077:
             path.chmod(0o600)
@@ -64,6 +67,23 @@ def read_ray_token() -> str | None:
     with suppress(OSError, ValueError):  # A file that is not UTF-8 holds no token.
         return path.read_text("utf-8").strip() or None
     return None
+
+
+def create_ray_token() -> None:
+    """Create the user's token for Ray, unless there is one or the environment says otherwise.
+
+    Ray writes the file without a lock. Of several jobs that start at once, one could then hold
+    another token than the processes of its own Ray.
+    """
+    is_disabled = os.environ.get("RAY_AUTH_MODE", "token").lower() != "token"
+    if is_disabled or os.environ.get("RAY_AUTH_TOKEN_PATH") or read_ray_token():
+        return
+    path, token = os.path.expanduser(RAY_TOKEN_FILE), os.urandom(32).hex()
+    with suppress(OSError):  # Another job was faster, or the home directory is full.
+        os.makedirs(os.path.dirname(path), 0o700, exist_ok=True)
+        write_atomically(path, token.encode(), exclusive=True)
+    if not read_ray_token():
+        os.environ["RAY_AUTH_TOKEN"] = token
 
 
 def _collect_environment_secrets() -> list[str]:

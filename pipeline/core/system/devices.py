@@ -10,6 +10,7 @@ import torch
 from torch import Tensor
 
 from .error_messages import end_sentence
+from .torch_builds import advise_on_build
 
 OUT_OF_MEMORY_PHRASES = (
     "out of memory",  # CUDA, HIP, MPS and XPU
@@ -30,7 +31,7 @@ OUT_OF_MEMORY_PHRASES = (
 def choose_device() -> str:
     """Return `cuda`, `mps` or `xpu` if PyTorch can use such a GPU, and otherwise `cpu`."""
     if torch.cuda.is_available():
-        return "cpu" if _are_cards_too_old() else "cuda"
+        return "cpu" if _lacks_kernels() else "cuda"
     is_available = torch.accelerator.is_available()
     accelerator = torch.accelerator.current_accelerator() if is_available else None
     return accelerator.type if accelerator else "cpu"
@@ -43,10 +44,11 @@ def describe_missing_gpu() -> str:
         torch.cuda.init()
     except Exception as error:  # The class depends on the build, and the message names the cause.
         cause = str(error).strip().partition("\n")[0].partition(". ")[0]
-    return (
-        f"PyTorch {torch.__version__} cannot use the GPU: {end_sentence(cause)} Install a build of "
-        "PyTorch that suits the GPU and its driver, or update the driver."
-    )
+    if torch.version.hip:
+        advice = "Install a build of PyTorch that suits the GPU and its driver."
+    else:
+        advice = advise_on_build(torch.__version__, torch.version.cuda)
+    return f"PyTorch {torch.__version__} cannot use the GPU: {end_sentence(cause)} {advice}"
 
 
 def describe_device(kind: str) -> str:
@@ -155,11 +157,16 @@ def reports_out_of_memory(message: str) -> bool:
     return any(phrase in message.lower() for phrase in OUT_OF_MEMORY_PHRASES)
 
 
-def _are_cards_too_old() -> bool:
-    """Return whether all NVIDIA GPUs are older than the oldest that PyTorch has kernels for."""
+def _lacks_kernels() -> bool:
+    """Return whether all NVIDIA GPUs are too old or too new for the kernels that PyTorch has."""
     with suppress(AssertionError, RuntimeError, ValueError):  # AMD's kernels have no such names.
-        kernels = [name for name in torch.cuda.get_arch_list() if name.startswith("sm_")]
-        oldest = min(int("".join(filter(str.isdigit, name))) for name in kernels)
+        names = torch.cuda.get_arch_list()
+        kernels = [int("".join(filter(str.isdigit, x))) for x in names if x.startswith("sm_")]
+        has_ptx = any(name.startswith("compute_") for name in names)  # It serves any newer card.
+        oldest, newest_major = min(kernels), max(kernels) // 10
         capabilities = map(torch.cuda.get_device_capability, range(torch.cuda.device_count()))
-        return max(10 * major + minor for major, minor in capabilities) < oldest
+        return all(
+            10 * major + minor < oldest or (major > newest_major and not has_ptx)
+            for major, minor in capabilities
+        )
     return False

@@ -23,8 +23,9 @@ from ...core.components.user_code.debugging import allow_debugging
 from ...core.components.user_code.functions import unpack_functions
 from ...core.system.allocation import count_usable_cores
 from ...core.system.command_caches import clear_command_caches
+from ...core.system.containers import explain_unwritable
 from ...core.system.error_messages import end_sentence, format_one_line
-from ...core.system.files import DISK_ERRNOS, ensure_writable_cache_dirs
+from ...core.system.files import DISK_ERRNOS
 from ...core.system.pipe_permission import allow_pipes
 from ...core.system.terminal import guard_output
 from ...errors import MultilineUsageError, RunError, UsageError
@@ -39,7 +40,8 @@ from .help_text import format_help
 from .hydra_settings import check_hydra_settings
 from .hydra_versions import answer_hydra_flags
 from .job_schemas import EvaluateConfig
-from .sweeps import parse_sweep
+from .machine_checks import prepare_machine
+from .sweeps import iterate_possible_cells, parse_sweep
 from .yaml_files import CONF_DIR, SEARCH_PATH_PREFIX
 
 OBJECT_STORE_PACKAGES = (
@@ -112,6 +114,8 @@ class Command:
         cache directories.
         """
         _prepare_process()
+        if self.name != "submit":  # Its job would inherit the limit of the submitting machine.
+            _limit_threads()
         try:
             status = self.run(sys.argv[1:], owns_process=True)
         except (Exception, KeyboardInterrupt) as error:
@@ -202,12 +206,12 @@ class Command:
         if is_sweep:
             compose = partial(self._compose_settings, is_sweep=True, config_name=config_name)
             sweep = parse_sweep(overrides, compose)
-            ensure_writable_cache_dirs()
+            prepare_machine(cell.settings for cell in iterate_possible_cells(sweep))
             sys.exit(self._run_sweep(separate_swept_datasets(self.name, sweep, overrides)))
         check_hydra_settings(config, is_sweep=False)
         settings = resolve_settings(config, self.schema)
         settings.pop("sweep", None)
-        ensure_writable_cache_dirs()
+        prepare_machine([settings])
         self.job(separate_from_stored_datasets(self.name, settings, overrides))
 
     def _run_sweep(self, sweep: Sweep) -> int:
@@ -259,14 +263,17 @@ def _prepare_process() -> None:
         # File names with other characters cannot be read in this locale, so restart in UTF-8 mode.
         os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONUTF8": "1"})
     guard_output()
-    if (n_cores := count_usable_cores()) < (os.cpu_count() or 1):
-        # PyTorch would otherwise ignore a CPU quota, and start a thread for each of the cores.
-        os.environ.setdefault("OMP_NUM_THREADS", str(n_cores))
     # The driver checks the model while its workers start, so its threads must not spin either.
     os.environ.setdefault("GOMP_SPINCOUNT", WORKER_ENVIRONMENT["GOMP_SPINCOUNT"])
     sys.path.append(os.getcwd())  # Plugins may be here. They must not shadow installed packages.
     gc.set_threshold(OBJECTS_PER_COLLECTION)
     atexit.register(_skip_final_garbage_collection)
+
+
+def _limit_threads() -> None:
+    """Keep PyTorch from ignoring a CPU quota, and starting a thread for each of the cores."""
+    if (n_cores := count_usable_cores()) < (os.cpu_count() or 1):
+        os.environ.setdefault("OMP_NUM_THREADS", str(n_cores))
 
 
 def _skip_final_garbage_collection() -> None:
@@ -330,7 +337,10 @@ def _exit_with_message(error: BaseException) -> NoReturn:
         message = "The command was interrupted. Finished work is kept; run it again to continue."
         status = 130
     elif is_store_error or getattr(error, "errno", None) in DISK_ERRNOS:
-        message = f"{end_sentence(format_one_line(error))} Fix this and run the same command again."
+        path = getattr(error, "filename", None)
+        fix = explain_unwritable(os.path.dirname(path)) if isinstance(path, str) else ""
+        message = f"{end_sentence(format_one_line(error))} "
+        message += fix or "Fix this and run the same command again."
         status = 1
     else:
         raise error

@@ -18,6 +18,7 @@ from ...core.components.limits import (
     setting,
 )
 from .schema import (
+    DIRECTORY,
     LABEL_CHECK_MODE,
     WRITABLE_DIRECTORY,
     ClusterConfig,
@@ -163,12 +164,19 @@ class MovedMasksConfig:
 
 
 @dataclass
+class PromotionConfig:
+    """The limit that applies only with `promote=true`. A nightly check only reads `baselines`."""
+
+    baselines: str = setting(MISSING, WRITABLE_DIRECTORY)
+
+
+@dataclass
 class ReevaluateConfig:
     """The settings of `pixel-quorum reevaluate`. `conf/reevaluate.yaml` explains each field."""
 
     out: str = setting(MISSING, WRITABLE_DIRECTORY)
     baseline: str = MISSING
-    baselines: str = setting("baselines", WRITABLE_DIRECTORY)
+    baselines: str = setting("baselines", DIRECTORY)
     promote: bool = False
     where: dict[str, Any] = field(default_factory=dict)
     model: dict[str, Any] = field(default_factory=dict)

@@ -3,12 +3,12 @@
 import os
 import socket
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
 import yaml
 
 from ...core.components.limits import Limit, above, at_least, between, inside, one_of, setting
+from ...core.system.containers import explain_unwritable, find_existing_ancestor
 from .yaml_files import CONF_DIR
 
 CONNECT_TIMEOUT_S = 3.0
@@ -25,13 +25,16 @@ _UNTIL_DEFAULTS = _read_defaults("until/never")
 _TRACKING_DEFAULTS = _read_defaults("tracking/offline")
 
 
+def _can_be_directory(location: str) -> bool:
+    """Return whether a local path is a directory, or lies below one. Remote URLs always pass."""
+    existing = find_existing_ancestor(location)
+    return existing is None or existing.is_dir()
+
+
 def _can_create_files_in(out: str) -> bool:
     """Return whether a local directory is writable or can be created. Remote URLs always pass."""
-    if "://" in out and not out.startswith("file://"):
-        return True
-    path = Path(out.removeprefix("file://")).absolute()
-    existing = next(candidate for candidate in (path, *path.parents) if candidate.exists())
-    return existing.is_dir() and os.access(existing, os.W_OK | os.X_OK)
+    existing = find_existing_ancestor(out)
+    return existing is None or (existing.is_dir() and os.access(existing, os.W_OK | os.X_OK))
 
 
 def _is_reachable(address: str) -> bool:
@@ -48,8 +51,12 @@ def _is_reachable(address: str) -> bool:
     return True
 
 
+DIRECTORY = Limit("a directory", _can_be_directory, is_local=True)
 WRITABLE_DIRECTORY = Limit(
-    "a directory that you can create or write to", _can_create_files_in, is_local=True
+    "a directory that you can create or write to",
+    _can_create_files_in,
+    is_local=True,
+    explain=explain_unwritable,
 )
 REACHABLE_ADDRESS = Limit(
     "the host:port of a running Ray cluster, auto or null. No connection could be made to this "

@@ -16,11 +16,13 @@ from ...core.storage import RunDir, Writer
 from ...core.storage.writer import RowIdentity, register_writer
 from ...core.system.devices import reports_out_of_memory
 from ...core.system.error_messages import end_sentence
+from ...core.system.running_clock import RunningClock
 from ...data import StorageUnavailableError
 from ...errors import StorageError, UsageError
 from ...studies.base.work import build_provenance
 from .crash_history import CrashHistory
 from .errors import translate_write_errors
+from .requested_gpus import refuse_unusable_gpu
 from .reuse.worklist import Worklist
 from .schedule import ActorReport, CrashBisection, Image, Schedule, Span
 from .status import ActorStatus, Status
@@ -96,7 +98,8 @@ class Driver:
         self._n_consecutive_startup_deaths = 0
         self._has_had_ready_actor = any(member.is_ready for member in pool.members.values())
         self._commit_errors_by_node = Counter[str]()  # Counted since the last successful commit.
-        self._started_at = time.monotonic()
+        self._clock = RunningClock()
+        self._started_at = self._clock.read()
         self._last_tick_at = 0.0
         self._grace_deadline: float | None = None
         self._check_cluster: Callable[[], Collection[str]] = frozenset
@@ -123,7 +126,7 @@ class Driver:
         try:
             with self.pool.watch_cluster() as self._check_cluster:
                 while not self._should_end():
-                    if time.monotonic() - self._last_tick_at > TICK_INTERVAL_S:
+                    if self._clock.read() - self._last_tick_at > TICK_INTERVAL_S:
                         self._tick()
                     self._handle_next_answer()
                 return self._finish()
@@ -157,7 +160,7 @@ class Driver:
         if state is None:
             activity = "starting"
         elif state.held and (
-            time.monotonic() - state.last_report_at
+            self._clock.read() - state.last_report_at
             > MISSED_REPORTS_UNTIL_SILENT * state.report_interval_s
         ):
             activity = "silent"
@@ -222,13 +225,13 @@ class Driver:
         It raises if the lock or the cluster is lost, or if no actor became ready in time. No new
         actors are started once a stop was requested.
         """
-        now = time.monotonic()
+        now = self._clock.read()
         self._last_tick_at = now
         self.check_lock()
         self._schedule_scanned_images()
         draining_nodes = self._check_cluster()
         if self._grace_deadline is None and self.stop.reason is not None:
-            self._begin_grace(now)
+            self._begin_grace()
         if self._grace_deadline is None:
             self._fill_actor_slots(now)
             self._check_placement_timeout(now)
@@ -247,14 +250,15 @@ class Driver:
         for span in self.crash_history.extract_suspects(self.take_spans(self.worklist)):
             self.schedule.add_span(span)
 
-    def _begin_grace(self, now: float) -> None:
+    def _begin_grace(self) -> None:
         """Start the grace period, in which actors finish their images in flight and get no more."""
         logger.warning(
             "Stopping because of %s. Waiting up to %g s for the images in flight.",
             self.stop.reason,
             self.limits.grace_s,
         )
-        self._grace_deadline = now + self.limits.grace_s
+        # Whoever has sent the signal goes by the wall clock.
+        self._grace_deadline = time.monotonic() + self.limits.grace_s
         self.schedule.stopping = True
         for member in self.pool.members.values():
             self._drain_actor(member)
@@ -319,7 +323,7 @@ class Driver:
         unless the whole run is stopping.
         """
         spans = (
-            [] if member.is_spare else self.schedule.assign_images(member.name, time.monotonic())
+            [] if member.is_spare else self.schedule.assign_images(member.name, self._clock.read())
         )
         leases = list(self.worklist.build_leases(spans))
         state = self.schedule.states[member.name]
@@ -370,6 +374,7 @@ class Driver:
         It stays without images if `max_workers` actors of its node already get some.
         """
         if gpu_problem and gpu_problem not in self.pool.gpu_problems:
+            refuse_unusable_gpu(host, gpu_problem)
             self.pool.gpu_problems.add(gpu_problem)
             logger.warning(
                 "A worker on %s holds a GPU but computes on the CPU. %s To use all CPU cores "
@@ -388,7 +393,7 @@ class Driver:
         self._has_had_ready_actor = True
         self._n_consecutive_startup_deaths = 0
         self.schedule.starting_actors = max(0, self.schedule.starting_actors - 1)
-        self.schedule.add_actor(member.name, window, time.monotonic())
+        self.schedule.add_actor(member.name, window, self._clock.read())
         self._send_images(member)
 
     def _handle_report(self, member: PoolActor, report: ActorReport) -> None:
@@ -397,7 +402,7 @@ class Driver:
         After a failed commit the actor is replaced, or an error is raised if the run must end.
         """
         self.pool.record_report(member, report)
-        self.schedule.record_report(member.name, report.done, time.monotonic())
+        self.schedule.record_report(member.name, report.done, self._clock.read())
         if report.window is not None:
             self.schedule.states[member.name].window = report.window
         if report.done:
@@ -542,6 +547,6 @@ class Driver:
         progress = self.pool.close_members(members, run_is_complete=run_is_complete)
         for name, (done, recovered_rows) in progress.items():
             if name in self.schedule.states:
-                self.schedule.record_report(name, done, time.monotonic())
+                self.schedule.record_report(name, done, self._clock.read())
                 durable = self._record_recovered_rows(name, recovered_rows)
                 self.schedule.remove_actor(name, durable, blame_images=False)

@@ -37,6 +37,7 @@ class StopSignal:
     limit_s: float | None = None
     _signal_name: str | None = None
     _last_sigterm_at: float = -math.inf
+    _is_preparing: bool = False
 
     @property
     def reason(self) -> str | None:
@@ -57,6 +58,21 @@ class StopSignal:
                 "again."
             )
 
+    @contextmanager
+    def interrupt_preparation(self) -> Iterator[None]:
+        """End a block at the first signal, because it holds no images that could be finished.
+
+        Such a block may download a model, or wait minutes for a lock.
+        """
+        was_preparing, self._is_preparing = self._is_preparing, True
+        try:
+            yield
+        except KeyboardInterrupt:
+            self.raise_before_work()
+            raise
+        finally:
+            self._is_preparing = was_preparing
+
     def install_handlers(self) -> None:
         """Make this object the handler of its signals, replacing the current handlers."""
         for number in self.signals:
@@ -76,6 +92,8 @@ class StopSignal:
         if self._signal_name is not None:
             raise KeyboardInterrupt(name)
         self._signal_name = name
+        if self._is_preparing:
+            raise KeyboardInterrupt(name)  # It passes the handlers of ordinary errors.
 
 
 @contextmanager

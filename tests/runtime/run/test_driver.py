@@ -377,9 +377,13 @@ def test_a_usage_error_of_the_constructor_is_reported_whole_and_without_a_guess(
 
 def test_unresponsive_actor_is_killed_after_deadline(make_driver, monkeypatch):
     driver = make_driver(images=4, window=4)
-    later = driver.schedule.states["a"].last_report_at + 61
+    later = module.time.monotonic() + 7200
     monkeypatch.setattr(module.time, "monotonic", lambda: later)
     driver._tick()
+    assert driver.pool.killed == []  # The driver itself was suspended.
+    for _ in range(61):
+        later += 1
+        driver._tick()
     assert driver.pool.killed == ["a"]
     assert len(driver.schedule.suspects.groups) == 1
 

@@ -6,6 +6,7 @@ import sys
 from typing import Any
 
 from ....core.system.allocation import count_usable_cores, read_memory_limit
+from ....core.system.credentials import create_ray_token
 from ....core.system.files import is_writable
 from ....core.system.platforms import refuse_windows
 from ....errors import UsageError
@@ -41,6 +42,7 @@ def prepare_embedded_ray() -> dict[str, Any]:
     """
     refuse_windows("A run")
     os.environ.update(RAY_DEFAULT_ENVIRONMENT | os.environ | WORKER_ENVIRONMENT)
+    create_ray_token()
     options: dict[str, Any] = {"include_dashboard": False, "resources": {PREPARED_RESOURCE: 1}}
     # Ray by itself sees only the limits of a whole container, and not those of a job or a process.
     options["num_cpus"] = count_usable_cores()

@@ -2,12 +2,12 @@
 
 import logging
 import threading
-import time
 from collections.abc import Collection
 from typing import Any
 
 import ray
 
+from ....core.system.running_clock import RunningClock
 from ..errors import ClusterLostError
 from .ray_internals import list_dead_processes, list_draining_nodes, uses_ray_client
 
@@ -26,7 +26,8 @@ class HealthMonitor:
 
     def __init__(self) -> None:
         self._driver_node_id = ray.get_runtime_context().get_node_id()
-        self._last_response_at = time.monotonic()
+        self._clock = RunningClock()
+        self._last_response_at = self._clock.read()
         self._fatal_cause: str | None = None
         self._draining_nodes: frozenset[str] = frozenset()
         self._fetch_draining_nodes = (
@@ -46,7 +47,7 @@ class HealthMonitor:
         Ray has ended or the cluster does not respond, `ClusterLostError` is raised.
         """
         cause = self._fatal_cause
-        silent_s = time.monotonic() - self._last_response_at
+        silent_s = self._clock.read() - self._last_response_at
         if cause is None and silent_s > CLUSTER_TIMEOUT_S:
             cause = f"no response for {silent_s:.0f} s"
         if cause is not None:
@@ -62,7 +63,7 @@ class HealthMonitor:
         while not self._stopped.wait(HEALTH_CHECK_INTERVAL_S):
             try:
                 self._fatal_cause = self._find_fatal_cause() or self._fatal_cause
-                self._last_response_at = time.monotonic()
+                self._last_response_at = self._clock.read()
                 self._draining_nodes = frozenset(self._fetch_draining_nodes())
             except Exception as error:
                 logger.debug("The cluster does not respond: %s", error)

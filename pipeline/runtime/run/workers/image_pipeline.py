@@ -29,6 +29,7 @@ from ....core.counters import Counters
 from ....core.storage import RunDir, Writer
 from ....core.system.devices import reports_out_of_memory
 from ....core.system.retry import call_with_retries
+from ....core.system.running_clock import RunningClock
 from ....inference.engine import Engine
 from ....inference.engine.image_limit import AdaptiveImageLimit, ImageLimit
 from ....inference.engine.tasks import run_in_pool
@@ -152,6 +153,7 @@ class ImagePipeline:
         self._is_closed = False
         self._changed = threading.Condition()
         self._started_at = time.monotonic()
+        self._clock = RunningClock()  # It measures the time of images. Each report reads it.
         engine.counters = Counters()
         self._host_pool = ThreadPoolExecutor(host_threads, "host")
         self._committer = threading.Thread(target=self._run_committer, name="commit", daemon=True)
@@ -165,7 +167,7 @@ class ImagePipeline:
             self._queue.extend(leases)
             while self._queue and len(self._in_flight_since) < self.window:
                 lease = self._queue.popleft()
-                self._in_flight_since[lease.image] = time.monotonic()
+                self._in_flight_since[lease.image] = self._clock.read()
                 self._host_pool.submit(self._decode, lease)
 
     def step_engine(self, timeout_s: float | None = None) -> None:
@@ -173,10 +175,10 @@ class ImagePipeline:
         self._feed_engine(timeout_s)
         # After `close`, the engine may already belong to the pipeline of the next run.
         if not self._is_closed and (n_sharing := self.engine.in_flight):
-            started_at = time.monotonic()
+            started_at = self._clock.read()
             self.engine.step()
             # The wait is added only after the step, so a step that hangs counts for all images.
-            self._shared_wait_s += (time.monotonic() - started_at) * (1 - 1 / n_sharing)
+            self._shared_wait_s += (self._clock.read() - started_at) * (1 - 1 / n_sharing)
 
     def drain(self) -> list[Image]:
         """Empty the queue and return its images. The images in flight are still finished."""
@@ -237,7 +239,7 @@ class ImagePipeline:
 
     def _take_report(self) -> ActorReport:
         """Build a report and reset the progress that it covers. The caller holds `_changed`."""
-        now = time.monotonic()
+        now = self._clock.read()
         since = self._in_flight_since
         oldest = min(since, key=since.__getitem__, default=None)
         used_s = self._measure_used_seconds(now)
@@ -251,7 +253,7 @@ class ImagePipeline:
             longest_image_s=max(used_s.values(), default=0.0),
             slow_images=[image for image in used_s if used_s[image] > self.deadline_s / 2],
             counters=replace(self.engine.counters),
-            seconds=now - self._started_at,
+            seconds=time.monotonic() - self._started_at,
             sealed=self.writer.last_claim,
             commit_error=self._commit_error,
             window=max(self.window, len(since)),
@@ -326,7 +328,7 @@ class ImagePipeline:
             lacks_memory = any(map(reports_out_of_memory, errors))
             if lacks_memory and (self.on_out_of_memory() or n_allowed > 1):
                 self.limit.record_out_of_memory(n_allowed)
-                self._in_flight_since[lease.image] = time.monotonic()
+                self._in_flight_since[lease.image] = self._clock.read()
                 if not self._is_closed:
                     self._host_pool.submit(self._decode, lease)
                 return

@@ -1,6 +1,5 @@
 """Put a question to an `Examiner` on a worker that waits for a run."""
 
-import time
 from collections.abc import Callable
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from dataclasses import dataclass
@@ -13,6 +12,7 @@ from ....core.components.user_code.functions import save_functions
 from ....core.storage import Storage
 from ....core.system.error_messages import end_sentence
 from ....core.system.patience import announce_if_slow
+from ....core.system.running_clock import RunningClock
 from ....data import StorageUnavailableError
 from ....errors import RunError, UsageError
 from ..errors import translate_write_errors
@@ -72,7 +72,8 @@ class WorkerSite:
 
     def _wait_for_actor(self, count: int, check_cluster: Callable[[], object]) -> Any:
         """Return the first of some actors that has loaded the model, or raise WorkerDiedError."""
-        pool, started_at = self._pool, time.monotonic()
+        pool, clock = self._pool, RunningClock()
+        started_at = clock.read()
         starts = {pool.call_worker(x, "take_output"): x for x in pool.provide_idle_actors(count)}
         with announce_if_slow("Waiting for a worker, which tries your code ..."):
             while True:
@@ -85,7 +86,7 @@ class WorkerSite:
                         raise error
                 check_cluster()
                 self.stop.raise_before_work()
-                waited_s = time.monotonic() - started_at
+                waited_s = clock.read() - started_at
                 if waited_s > self._options.cluster["placement_timeout_s"]:
                     raise build_placement_error(pool.layout, waited_s)
 
@@ -98,7 +99,8 @@ class WorkerSite:
     ) -> Reply:
         """Wait for the reply, and show what the code prints meanwhile."""
         pool, limit_s = self._pool, self._options.cluster["image_deadline_s"]
-        deadline = time.monotonic() + MAX_CALLS * limit_s
+        clock = RunningClock()
+        deadline = clock.read() + MAX_CALLS * limit_s
         call = pool.call_worker(handle, "examine", self.study, dict(self.settings), question)
         output = pool.call_worker(handle, "take_output")
         on_gpu = "GPU" in pool.layout.groups[0].demand
@@ -106,7 +108,7 @@ class WorkerSite:
             while not wait([call], POLL_INTERVAL_S).done:
                 check_cluster()
                 self.stop.raise_before_work()
-                if time.monotonic() > deadline:
+                if clock.read() > deadline:
                     pool.kill_idle_actor(handle)
                     raise RunError(
                         f"{topic}: In its trial, an image took longer than "

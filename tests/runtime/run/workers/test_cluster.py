@@ -11,7 +11,7 @@ from unittest.mock import patch
 import pytest
 from ray.exceptions import RayError
 
-from pipeline.errors import UsageError
+from pipeline.errors import RunError, UsageError
 from pipeline.runtime.run.errors import ClusterLostError
 from pipeline.runtime.run.stopping import listen_for_stop
 from pipeline.runtime.run.workers import health as health_module
@@ -265,6 +265,35 @@ def test_dead_raylet_or_driver_node_raises_cluster_lost(cluster_state):
     cluster_state.dead, cluster_state.nodes = [], [{"NodeID": "me", "Alive": False}]
     with pytest.raises(ClusterLostError, match="the driver's own node is dead"):
         wait_and_check(HealthMonitor())
+
+
+def test_a_suspension_of_the_driver_is_no_silence_of_ray(cluster_state, monkeypatch):
+    health = HealthMonitor()
+    health.stop()  # After a suspension, the check may come before the next poll.
+    later = time.monotonic() + 3600
+    monkeypatch.setattr(time, "monotonic", lambda: later)
+    assert health.check() == frozenset()
+    for _ in range(3):
+        later += 4
+        health.check()
+    later += 4
+    with pytest.raises(ClusterLostError, match="no response for 21 s"):
+        health.check()
+
+
+def test_the_first_signal_ends_a_preparation_but_no_later_work():
+    settings = {"cluster": {"time_limit_s": None, "grace_s": 0}}
+    with (
+        pytest.raises(RunError, match="stopped by SIGTERM before its work began"),
+        listen_for_stop(settings) as stop,
+        stop.interrupt_preparation(),
+    ):
+        signal.raise_signal(signal.SIGTERM)
+    with listen_for_stop(settings) as stop:
+        with stop.interrupt_preparation():
+            pass
+        signal.raise_signal(signal.SIGTERM)
+        assert stop.reason == "SIGTERM"
 
 
 def test_unresponsive_ray_raises_cluster_lost(cluster_state, monkeypatch):

@@ -121,7 +121,7 @@ def test_each_image_is_stored_and_reported_once(run):
 def test_engine_time_is_divided_among_images_except_during_a_hang(run, monkeypatch):
     """Otherwise, twelve images of five minutes each would count as hung after an hour."""
     now, hangs, released = [0.0], threading.Event(), threading.Event()
-    monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: now[0]))
+    monkeypatch.setattr(module, "RunningClock", lambda: SimpleNamespace(read=lambda: now[0]))
 
     class SlowEngine(IdleEngine):
         def add(self, task, done):
