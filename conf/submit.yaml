@@ -10,4 +10,4 @@ id: null  # The ID of the submission. null derives it from the command, its sett
 again: false  # If true, a job that has already succeeded is submitted again.
 wait: true  # If true, wait until the job ends and exit with its exit status.
 follow: false  # If true, print the job's output while it runs.
-poll_s: 2  # The seconds between two queries of the job's state.
+poll_s: 2  # The seconds between the first queries of the job's state. The pause then grows to a minute.

@@ -10,6 +10,6 @@ memory: 16Gi  # The memory of each worker pod and of the head pod.
 queue: null  # The name of a Kueue LocalQueue.
 claim: null  # A PersistentVolumeClaim to mount at /data in every pod.
 secret: null  # A Secret whose keys become environment variables, such as storage credentials and WANDB_API_KEY.
-node_selector: {}  # The labels that a node must have to run the pods.
+node_selector: {}  # The labels that a node must have to run the pods. Labels with gpu, accelerator or nvidia in their name bind only the workers.
 keep_s: 600  # The seconds for which the cluster is kept after the job has ended.
 deadline_s: null  # The seconds after which the job is ended.

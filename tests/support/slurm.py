@@ -34,9 +34,16 @@ SelectTypeParameters=CR_Core
 SlurmdParameters=config_overrides
 KillWait=120
 ReturnToService=2
-NodeName={host} NodeAddr=127.0.0.1 CPUs=2 RealMemory=1000 State=UNKNOWN
+NodeName={host} NodeAddr=127.0.0.1 {resources} State=UNKNOWN
 PartitionName=all Nodes={host} Default=YES MaxTime=INFINITE State=UP
 PartitionName=other Nodes={host} MaxTime=INFINITE State=UP
+"""
+RESOURCES = "CPUs=2 RealMemory=1000"
+RESOURCES_WITH_CARDS = "CPUs=32 RealMemory=200000 Gres=gpu:a100:4,gpu:v100:2,scratch:9 Features=big"
+GRES_CONF = """
+Name=gpu Type=a100 File={folder}/card[0-3]
+Name=gpu Type=v100 File={folder}/card[4-5]
+Name=scratch Count=9 Flags=CountOnly
 """
 ACCOUNTING_CONF = """
 AccountingStorageType=accounting_storage/slurmdbd
@@ -60,8 +67,11 @@ StoragePort={database_port}
 
 
 @contextmanager
-def serve_slurm(*, with_accounting: bool = False):
-    """Start the cluster, and end its jobs and its daemons afterwards."""
+def serve_slurm(*, with_accounting: bool = False, with_cards: bool = False):
+    """Start the cluster, and end its jobs and its daemons afterwards.
+
+    With `with_cards`, the node declares cards, cores and memory that it does not have.
+    """
     if os.getuid() != 0:
         pytest.skip("slurmd needs root to start jobs.")
 
@@ -74,7 +84,17 @@ def serve_slurm(*, with_accounting: bool = False):
         (folder / "state").mkdir()
         (folder / "key").write_bytes(os.urandom(128))
         (folder / "key").chmod(0o400)
-        settings = SLURM_CONF.format(folder=folder, host=host, ports=find_free_ports(2))
+        settings = SLURM_CONF.format(
+            folder=folder,
+            host=host,
+            ports=find_free_ports(2),
+            resources=RESOURCES_WITH_CARDS if with_cards else RESOURCES,
+        )
+        if with_cards:
+            settings += "GresTypes=gpu,scratch\n"
+            (folder / "gres.conf").write_text(GRES_CONF.format(folder=folder))
+            for index in range(6):
+                (folder / f"card{index}").symlink_to(os.devnull)
         (folder / "slurm.conf").write_text(settings)
         patch.setenv("SLURM_CONF", str(folder / "slurm.conf"))
         munge = ["munged", "--foreground", "--force", f"--key-file={folder}/key"]

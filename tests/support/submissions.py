@@ -18,6 +18,13 @@ def build_preset_backend(name: str, *overrides: str):
     return build_component(submit.main.settings(arguments)["submit"], "submit")
 
 
+class ScriptJob(Job):
+    """A job whose only override is Python code."""
+
+    def command(self, python="python"):
+        return [python, "-c", *self.overrides]
+
+
 class WaitingJob(Job):
     """A job that prints "ready" and waits. On SIGTERM it prints "drained" and exits with 5."""
 
@@ -26,3 +33,15 @@ class WaitingJob(Job):
         code += "signal.signal(15, lambda *_: (print('drained', flush=True), sys.exit(5)))\n"
         code += "print('ready', flush=True); time.sleep(60)"
         return [python, "-c", code]
+
+
+def list_pod_templates(manifest: dict) -> dict[str, dict]:
+    """Return the templates of a CronJob or a RayJob, by the role of their pods."""
+    spec = manifest["spec"]
+    if manifest["kind"] == "CronJob":
+        return {"job": spec["jobTemplate"]["spec"]["template"]}
+    return {
+        "submitter": spec["submitterPodTemplate"],
+        "head": spec["rayClusterSpec"]["headGroupSpec"]["template"],
+        "worker": spec["rayClusterSpec"]["workerGroupSpecs"][0]["template"],
+    }

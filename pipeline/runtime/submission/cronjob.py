@@ -8,6 +8,7 @@ from typing import Any, ClassVar
 from ...core.compat.old_members import serve_old_members
 from ...errors import RunError
 from .backend import Job, Log, State
+from .gpu_request import build_gpu_variables
 from .kubectl import fetch_object, run_kubectl, validate_manifest
 from .pods import PodBackend
 
@@ -32,7 +33,10 @@ class CronJob(PodBackend):
         # In a container's arguments, Kubernetes replaces $(NAME), and turns $$ into $.
         words = [re.sub(r"\$(?=[$(])", "$$", word) for word in job.overrides]
         arguments = [f"jobs.{job.name}", *words]
-        return self.render_manifest("cronjob.yaml.j2", job, id, arguments=arguments)
+        variables = build_gpu_variables(job, self.gpus)
+        return self.render_manifest(
+            "cronjob.yaml.j2", job, id, arguments=arguments, gpu_variables=variables
+        )
 
     def check(self, job: Job, log: Log) -> None:
         """Let the API server validate the manifest."""

@@ -12,6 +12,7 @@ from ...core.compat.old_members import serve_old_members
 from ...core.system.error_messages import format_one_line
 from ...errors import UsageError
 from .backend import INPUTS_KEY, Job, Log, State, build_cluster_overrides, get_cluster_settings
+from .gpu_request import build_gpu_variables
 from .kubectl import fetch_object, run_kubectl, validate_manifest
 from .pods import PodBackend
 
@@ -95,9 +96,13 @@ class KubeRay(PodBackend):
 
     def preview(self, job: Job, id: str) -> str:
         """Return the RayJob manifest."""
-        command = build_entrypoint(job.command())
         return self.render_manifest(
-            "rayjob.yaml.j2", job, id, command=command, ray_version=version("ray")
+            "rayjob.yaml.j2",
+            job,
+            id,
+            command=build_entrypoint(job.command()),
+            ray_version=version("ray"),
+            gpu_variables=build_gpu_variables(job, self.gpus, is_on_ray_head=True),
         )
 
     def check(self, job: Job, log: Log) -> None:

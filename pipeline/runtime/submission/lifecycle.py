@@ -4,6 +4,7 @@ An ID can be used only once. Further submissions of the same job get the IDs `<i
 so on.
 """
 
+import math
 import textwrap
 import time
 from collections.abc import Callable
@@ -24,6 +25,9 @@ MAX_ID_GAP = 2
 """The most consecutive IDs that may be missing, because their submissions were deleted."""
 MAX_OUTAGE_S = 600.0
 """The longest wait for a cluster that does not respond."""
+MAX_POLL_S = 60.0
+POLL_FRACTION = 0.25
+"""The pause between two queries is this part of the time waited so far, up to `MAX_POLL_S`."""
 
 
 class OutdatedSubmissionError(RunError):
@@ -107,12 +111,16 @@ def wait_for_job(
     A failed job raises no error, and the state of a recurring job is returned at once. `follow`
     also shows the job's output. Pass `state_if_deleted` if the submission is expected to disappear.
 
+    The output is read every `poll_s`. The state is queried less and less often, because many users
+    share a cluster's controller.
+
     Raises:
         RunError: If the submission disappears unexpectedly, or the backend stays unreachable.
     """
     previous_phase = ""
     seen_lines: set[str] = set()
     shown_outputs: dict[str, str] = {}
+    waited_s = 0.0
     while True:
         state = _query_patiently(lambda: backend.get_state(id), id, log) or state_if_deleted
         if state is None:
@@ -124,19 +132,20 @@ def wait_for_job(
             log(line)
         previous_phase = state.phase
         seen_lines.add(line)
-        outputs = _query_patiently(lambda: backend.read_logs(id), id, log) if follow else {}
-        for prefix, output in outputs.items():
-            if not state.is_over:
-                output = output[: output.rfind("\n") + 1]  # The last line may be incomplete.
-            if new_output := _find_new_output(shown_outputs.get(prefix, ""), output):
-                log(textwrap.indent(new_output.rstrip("\n"), prefix))
-                shown_outputs[prefix] = output
         if state.is_over:
-            if state.phase == "failed" and not follow:
+            if follow:
+                _show_new_output(backend, id, shown_outputs, log, is_complete=True)
+            elif state.phase == "failed":
                 _show_end_of_output(backend, id, log)
             log(line)
             return state
-        time.sleep(poll_s)
+        pause_s = max(poll_s, min(MAX_POLL_S, POLL_FRACTION * waited_s))
+        n_steps = math.floor(pause_s / poll_s) if follow and poll_s else 1
+        for _ in range(n_steps):
+            if follow:
+                _show_new_output(backend, id, shown_outputs, log, is_complete=False)
+            time.sleep(pause_s / n_steps)
+        waited_s += pause_s
 
 
 def stop_job(backend: Backend, id: str, *, poll_s: float, log: Log) -> State:
@@ -198,6 +207,18 @@ def _start_job(backend: Backend, job: Job, id: str, log: Log) -> None:
         log(f"{id}: already submitted")
     else:
         log(f"{id}: submitted")
+
+
+def _show_new_output(
+    backend: Backend, id: str, shown_outputs: dict[str, str], log: Log, *, is_complete: bool
+) -> None:
+    """Show what each part of a job has printed beyond `shown_outputs`, and update that mapping."""
+    for prefix, output in _query_patiently(lambda: backend.read_logs(id), id, log).items():
+        if not is_complete:
+            output = output[: output.rfind("\n") + 1]  # The last line may be incomplete.
+        if new_output := _find_new_output(shown_outputs.get(prefix, ""), output):
+            log(textwrap.indent(new_output.rstrip("\n"), prefix))
+            shown_outputs[prefix] = output
 
 
 def _show_end_of_output(backend: Backend, id: str, log: Log) -> None:

@@ -38,6 +38,7 @@ class Local(Backend):
             id=id,
             directives=[],
             setup=[],
+            variables={},
             requeue=False,
             cwd=Path.cwd(),
             command=shlex.join(job.command(sys.executable)),

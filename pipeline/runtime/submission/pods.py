@@ -3,8 +3,8 @@
 import posixpath
 import re
 import sys
-from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass, field
 from typing import Any, ClassVar
 
 from ...data.archive_names import is_pipe
@@ -19,6 +19,9 @@ PLACEHOLDER_IMAGE = "pixel-quorum:latest"
 """The image of a dry run without `submit.image`."""
 POD_SHUTDOWN_MARGIN_S = 30
 NAME_PATTERN = re.compile(r"[a-z0-9]([-.a-z0-9]*[a-z0-9])?")
+GPU_TOLERATION = {"key": "nvidia.com/gpu", "operator": "Exists", "effect": "NoSchedule"}
+GPU_LABEL_PATTERN = re.compile(r"gpu|accelerator|nvidia", re.IGNORECASE)
+"""Matches the names of the labels by which clouds and NVIDIA's operator describe a node's cards."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -41,6 +44,9 @@ class PodBackend(Backend):
     service_account: str | None = None  # The pods' ServiceAccount, such as one for a bucket.
     # The group to which Kubernetes gives the volume's files. null leaves them as they are.
     fs_group: int | None = 10001
+    run_as_user: int | None = 10001  # The pods' user. null lets the cluster or the image choose.
+    # Further tolerations of all pods, as in submit.tolerations=[{key:sku,operator:Exists}].
+    tolerations: Sequence[Mapping[str, Any]] = field(default_factory=list)
 
     remote: ClassVar[bool] = True
     max_id_length: ClassVar[int]
@@ -67,9 +73,19 @@ class PodBackend(Backend):
 
     def render_manifest(self, template: str, job: Job, id: str, **values: Any) -> str:
         """Fill in a template with the settings of the pods."""
+        # Even a pod without a GPU may have no other nodes than the tainted ones to run on.
+        may_need_gpu_node = bool(self.gpus or self.node_selector)
+        tolerations = [*[GPU_TOLERATION] * may_need_gpu_node, *self.tolerations]
+        # The head must not take the cores of a GPU node from a worker if it can run elsewhere.
+        cpu_node_selector = {
+            label: value
+            for label, value in self.node_selector.items()
+            if not (self.gpus and GPU_LABEL_PATTERN.search(label))
+        }
         return render_template(
             template,
-            **asdict(self) | {"image": self.image or PLACEHOLDER_IMAGE},
+            **asdict(self) | {"image": self.image or PLACEHOLDER_IMAGE, "tolerations": tolerations},
+            cpu_node_selector=cpu_node_selector,
             id=id,
             metadata=job.metadata,
             volume_path=VOLUME_PATH,

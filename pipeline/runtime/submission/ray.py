@@ -30,6 +30,7 @@ from .backend import (
     build_cluster_overrides,
     get_cluster_settings,
 )
+from .gpu_request import build_gpu_variables
 from .job_server import JobServer
 from .package import Package, build_package, find_unpackaged_files
 
@@ -192,6 +193,7 @@ class RayJobs(Backend):
     def _build_request(self, job: Job, id: str) -> dict[str, Any]:
         """Return the JSON body that submits the job."""
         variables = {**self.env, "RAY_JOB_STOP_WAIT_TIME_S": f"{job.grace_s + STOP_MARGIN_S:.0f}"}
+        variables |= build_gpu_variables(job, self.gpus, is_on_ray_head=True)
         runtime_env: dict[str, Any] = {"env_vars": variables}
         if self._package:
             runtime_env["working_dir"] = f"gcs://{self._package.name}"

@@ -14,6 +14,15 @@ CORE_OPTIONS = ("--cpus-per-task", "-c", "--cpus-per-gpu")
 MEMORY_OPTIONS = ("--mem", "--mem-per-cpu", "--mem-per-gpu")
 """sbatch accepts only one of these options."""
 MEMORY_VARIABLES = ("SBATCH_MEM_PER_NODE", "SBATCH_MEM_PER_CPU", "SBATCH_MEM_PER_GPU")
+GPU_COUNT_OPTIONS = (
+    ("--gpus", "-G"),
+    ("--gpus-per-node",),
+    ("--gpus-per-task",),
+    ("--gpus-per-socket",),
+)
+"""The spellings of each option whose value is a list of `[<kind>:]<count>`."""
+GPU_RESOURCE_PATTERN = re.compile(r"(?:gres[:/])?(gpu|mps|shard)(?:[:=](.*))?")
+"""Captures the name and the `[<kind>:]<count>` of an entry of `--gres` or `--tres-per-task`."""
 TIME_PATTERN = re.compile(r"(?:(\d+)-)?(\d+(?::\d+){0,2})")
 """Captures the days of a time limit, and the rest."""
 
@@ -45,8 +54,59 @@ def find_option(words: Sequence[str], *names: str) -> str | None:
     return None
 
 
+def count_gpus(words: Sequence[str], setting: int) -> int:
+    """Return the job's number of GPUs: that of the user's options, or else `submit.gpus`.
+
+    Raises:
+        UsageError: If both give a number, and the numbers differ.
+    """
+    count = _count_gpus_in_options(words)
+    if count is not None and setting > 1 and count != setting:
+        raise UsageError(
+            f"submit.gpus={setting}: The number of GPUs in submit.options is {count}. Write the "
+            f"number there, as in --gpus=a100:{setting}, and leave out submit.gpus."
+        )
+    return setting if count is None else count
+
+
+def complete_gres(words: Sequence[str], gpus: int) -> list[str]:
+    """Return the `--gres` for the GPUs, unless the user's options request them.
+
+    Slurm refuses GPUs that are counted both with and without a kind. Only the last `--gres` counts,
+    so this one must follow the user's options, and repeats their other resources.
+    """
+    if not gpus or _count_gpus_in_options(words) is not None:
+        return []
+    entries = filter(None, [f"gpu:{gpus}", find_option(words, "--gres")])
+    return [f"--gres={shlex.quote(','.join(entries))}"]
+
+
+def _count_gpus_in_options(words: Sequence[str]) -> int | None:
+    """Count the GPUs that options request for a job's one node and task. None means no request."""
+    counts = []
+    for names in GPU_COUNT_OPTIONS:
+        if value := find_option(words, *names):
+            counts.append(sum(map(_parse_count, value.split(","))))
+            if names == ("--gpus-per-socket",):
+                counts[-1] *= _parse_count(find_option(words, "--sockets-per-node") or "")
+    for name in ("--gres", "--tres-per-task"):
+        entries = (find_option(words, name) or "").split(",")
+        if matches := list(filter(None, map(GPU_RESOURCE_PATTERN.fullmatch, entries))):
+            # Shards and MPS are parts of one card.
+            counts.append(sum(_parse_count(x[2] or "") if x[1] == "gpu" else 1 for x in matches))
+        elif entries == ["none"]:
+            counts.append(0)
+    return max(counts, default=None)
+
+
+def _parse_count(text: str) -> int:
+    """Read the number at the end of a text such as `a100:2`. Without one, Slurm takes 1."""
+    count = re.split("[:=]", text)[-1]
+    return int(count) if count.isdecimal() else 1
+
+
 def choose_resources(words: Sequence[str], gpus: int, extra_cores: int) -> list[str]:
-    """Choose the options for the cores, the memory and the GPUs that the user has left open.
+    """Choose the options for the cores and the memory that the user has left open.
 
     A job with GPUs shares its node, because an exclusive job is given all GPUs of the node. A job
     without GPUs takes a whole node, unless the user asks for a number of cores.
@@ -56,10 +116,10 @@ def choose_resources(words: Sequence[str], gpus: int, extra_cores: int) -> list[
     has_cores = find_option(words, *CORE_OPTIONS) is not None
     has_memory = find_option(words, *MEMORY_OPTIONS) is not None
     has_memory |= any(name in os.environ for name in MEMORY_VARIABLES)
-    options = [f"--gres=gpu:{gpus}"] if gpus else []
     if "--exclusive" in words or not (gpus or has_cores):
         # `--mem=0` requests all memory of the node.
-        return [*options, "--exclusive"] + ([] if has_memory else ["--mem=0"])
+        return ["--exclusive"] + ([] if has_memory else ["--mem=0"])
+    options = []
     if gpus and not has_cores and "SBATCH_CPUS_PER_GPU" not in os.environ:
         options.append(f"--cpus-per-task={CORES_PER_GPU * gpus + extra_cores}")
     if gpus and not has_memory:

@@ -32,8 +32,16 @@ from ...errors import RunError, UsageError
 from ..run.progress_marker import PROGRESS_MARKER_VARIABLE
 from ..run.settings import DEFAULT_THREADS, RunOptions
 from .backend import Backend, Job, Log, State, get_cluster_settings
+from .gpu_request import build_gpu_variables
 from .job_folder import SubmissionFolder
-from .sbatch_options import choose_resources, find_option, parse_time_limit, split_options
+from .sbatch_options import (
+    choose_resources,
+    complete_gres,
+    count_gpus,
+    find_option,
+    parse_time_limit,
+    split_options,
+)
 from .slurm_array import (
     OWNERS_FILE,
     Task,
@@ -81,6 +89,8 @@ class Slurm(Component, Backend):
     # With more, run or evaluate becomes an array over slices of the images, and a last job joins
     # and reports them. Each job gets the requested resources.
     tasks: int = setting(1, at_least(1))
+    # The most tasks of an array that may run at once. null leaves that to Slurm.
+    max_running: int | None = setting(None, at_least(1))
 
     remote: ClassVar[bool] = False
     recurring: ClassVar[bool] = False
@@ -101,7 +111,10 @@ class Slurm(Component, Backend):
             return
         _check_divisible(job, self.tasks)
         if find_option(split_options(self.options), "--array", "-a") is not None:
-            raise UsageError("submit.options: Leave out --array, because submit.tasks sets it.")
+            raise UsageError(
+                "submit.options: Leave out --array, because submit.tasks sets it. "
+                "submit.max_running limits the tasks that run at once."
+            )
 
     def preview(self, job: Job, id: str) -> str:
         """Return the script for sbatch. That of an array is followed by that of its last job."""
@@ -131,12 +144,16 @@ class Slurm(Component, Backend):
         try:
             output = _slurm("sbatch", "--test-only", *options, stdin=script)
         except RunError as error:
-            if self.gpus and "Invalid generic resource" in str(error):
-                raise RunError(f"{error} On a cluster without GPUs, set submit.gpus=0.") from None
+            if self._count_gpus() and "Invalid generic resource" in str(error):
+                raise RunError(
+                    f"{error} `sinfo --format=%G` lists the kinds of cards. On a cluster without "
+                    "GPUs, set submit.gpus=0."
+                ) from None
             if "node configuration is not available" not in str(error):
                 raise
             raise RunError(
-                f"{error} --dry-run shows what the job requests. Change it with submit.gpus, "
+                f"{error} --dry-run shows what the job requests, and `sinfo --format=%c,%m,%G` "
+                "what the nodes have. Change the request with submit.gpus, "
                 "'submit.options=[--cpus-per-task=2,--mem=8G]' or, for a whole node, "
                 "'submit.options=[--exclusive]'."
             ) from None
@@ -254,6 +271,7 @@ class Slurm(Component, Backend):
             id=folder.job_name,
             directives=self._list_directives(job, folder, indices),
             setup=self.setup,
+            variables=build_gpu_variables(job, self._count_gpus()),
             requeue=True,
             marker_variable=PROGRESS_MARKER_VARIABLE,
             max_stalled_rounds=MAX_STALLED_ROUNDS,
@@ -267,7 +285,7 @@ class Slurm(Component, Backend):
     def _list_directives(
         self, job: Job, folder: SubmissionFolder, indices: Sequence[int] = ()
     ) -> list[str]:
-        """Return the quoted options of sbatch. The user's options come last, so that they win.
+        """Return the quoted options of sbatch. The user's options follow ours, so that they win.
 
         They are written into the script and also passed on the command line, because only the
         command line takes precedence over variables such as `SBATCH_PARTITION`.
@@ -283,9 +301,10 @@ class Slurm(Component, Backend):
             )
         log_pattern = log_path.replace("%", "%%")  # Slurm would replace %a, %j and others.
         log_pattern += "/%a/log" if indices else "/log"
+        throttle = f"%{self.max_running}" if self.max_running else ""
         values = {
             "job-name": folder.job_name,
-            "array": format_indices(indices) or None,
+            "array": format_indices(indices) + throttle if indices else None,
             "nodes": 1,
             "ntasks": 1,
             "time": self.time,
@@ -303,8 +322,12 @@ class Slurm(Component, Backend):
         ]
         cluster = get_cluster_settings(job.settings) or {}
         extra_cores = cluster.get("cpu_actors", 0) * (cluster.get("threads") or DEFAULT_THREADS)
-        resources = choose_resources(split_options(self.options), self.gpus, extra_cores)
-        return ["--requeue", *resources, *directives, *self.options]
+        words, gpus = split_options(self.options), self._count_gpus()
+        resources = choose_resources(words, gpus, extra_cores)
+        return ["--requeue", *resources, *directives, *self.options, *complete_gres(words, gpus)]
+
+    def _count_gpus(self) -> int:
+        return count_gpus(split_options(self.options), self.gpus)
 
     def _check_time_limit(self) -> None:
         """Raise `UsageError` if the signal could come before the job has done any work."""

@@ -8,6 +8,7 @@ from functools import cache, partial
 
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...errors import RunError, UsageError
+from ..run.requested_gpus import GPU_USER_VARIABLE
 from .backend import State
 from .job_folder import SubmissionFolder
 from .programs import run_command
@@ -39,8 +40,13 @@ SBATCH_OUTPUT_PATTERN = re.compile(
 """Captures the job number and the optional cluster name, with or without `--parsable`."""
 REGISTRATION_DELAY_S = 60.0
 """For this long after its submission, a job may still be unknown to some parts of Slurm."""
-IGNORED_VARIABLE_PATTERN = re.compile(r"SQUEUE_.*|SCANCEL_.*|SBATCH_WAIT")
-"""Matches the user's variables that would hide a job from a command, or make the command wait."""
+IGNORED_VARIABLE_PATTERN = re.compile(
+    "SQUEUE_.*|SCANCEL_.*|SBATCH_WAIT"  # They would hide a job, or make a command wait.
+    "|SBATCH_GPUS.*"  # They would conflict with the GPUs of the settings.
+    # They describe the allocation from which a job is submitted. Slurm passes on the first as 1.
+    f"|SLURM_CPUS_PER_TASK|{GPU_USER_VARIABLE}"
+)
+"""Matches the variables that Slurm's commands, and thus the job, do not inherit."""
 
 
 def submit_script(folder: SubmissionFolder, options: Sequence[str]) -> str:
@@ -240,6 +246,7 @@ def run_slurm(*command: str, stdin: str | None = None) -> str:
         name: value
         for name, value in os.environ.items()
         if not IGNORED_VARIABLE_PATTERN.fullmatch(name)
+        and not (name == "SBATCH_GRES" and "gpu" in value)
     }
     try:
         process = run_command(

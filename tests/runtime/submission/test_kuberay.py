@@ -253,9 +253,8 @@ def test_pre_stop_hooks_wait_for_the_job_to_end(tmp_path):
             *spec["rayClusterSpec"]["workerGroupSpecs"],
         )
     )
-    (variable,) = head["containers"][0]["env"]
-    assert 30 < int(variable["value"]) < head["terminationGracePeriodSeconds"]
-    assert variable["name"] == "RAY_JOB_STOP_WAIT_TIME_S"
+    variables = {entry["name"]: entry["value"] for entry in head["containers"][0]["env"]}
+    assert 30 < int(variables["RAY_JOB_STOP_WAIT_TIME_S"]) < head["terminationGracePeriodSeconds"]
     commands = [
         pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"] for pod in (head, worker)
     ]

@@ -9,11 +9,11 @@ import pytest
 import requests
 import yaml
 
-from pipeline.errors import UsageError
+from pipeline.errors import RunError, UsageError
 from pipeline.runtime.submission import lifecycle
 from pipeline.runtime.submission.kubectl import fetch_object, run_kubectl, validate_manifest
 from tests.support.servers import PROGRAM_PATH, find_free_ports, find_program, serve, wait_until
-from tests.support.submissions import JOB, build_preset_backend
+from tests.support.submissions import JOB, build_preset_backend, list_pod_templates
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("api_server")]
 
@@ -123,6 +123,36 @@ def test_a_rayjob_is_found_again_until_its_inputs_change():
     assert submit(kuberay, replace(job, metadata={"inputs": "new"})) == "x-2"
     kuberay.stop("x-2")
     assert kuberay.get_state("x-2").message == "The job is being deleted."
+
+
+@pytest.mark.parametrize("name", ["kuberay", "cronjob"])
+@pytest.mark.parametrize(
+    "options",
+    [
+        [],
+        ["submit.gpus=0", "submit.run_as_user=null", "submit.fs_group=null"],
+        [
+            "submit.gpus=4",
+            "submit.run_as_user=1234",
+            "submit.secret=keys",
+            "+submit.node_selector={nvidia.com/gpu.product:A100,pool:lab}",
+            "submit.tolerations=[{key:sku,value:gpu,effect:NoSchedule}]",
+        ],
+    ],
+)
+def test_every_pod_is_created_in_a_restricted_namespace(name, options):
+    manifest = yaml.safe_load(build_preset_backend(name, *OPTIONS, *options).preview(JOB, "x"))
+    templates = list_pod_templates(manifest)
+    if name == "kuberay":  # KubeRay adds the autoscaler to the head's pod.
+        autoscaler = manifest["spec"]["rayClusterSpec"]["autoscalerOptions"]
+        sidecar = {key: autoscaler[key] for key in ("env", "securityContext")}
+        templates["head"]["spec"]["containers"].append(sidecar | {"name": "a", "image": "image:1"})
+    for template in templates.values():
+        pod = {"apiVersion": "v1", "kind": "Pod", **template, "metadata": {"generateName": "x"}}
+        assert "created" in run_kubectl("lab", "create", "--filename=-", stdin=yaml.safe_dump(pod))
+    del pod["spec"]["securityContext"]["seccompProfile"]
+    with pytest.raises((RunError, UsageError), match='violates PodSecurity "restricted'):
+        run_kubectl("lab", "create", "--filename=-", stdin=yaml.safe_dump(pod))
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import yaml
 from jobs.submit import compose_job
 from pipeline.errors import UsageError
 from tests.support.commands import run_job_inline
-from tests.support.submissions import JOB, build_preset_backend
+from tests.support.submissions import JOB, build_preset_backend, list_pod_templates
 
 COMPLETE = ("submit.image=registry.example/image:1", "submit.claim=shared")
 RUN = "run /data/x.tar out=/data/run"
@@ -78,3 +78,35 @@ def test_the_arguments_of_a_cronjob_are_protected_from_yaml_and_from_kubernetes(
     (container,) = manifest["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
     assert container["args"][1:] == ["a=$$(HOME)", "b=$$$5", "c=${out}", "d=é🐱\x85"]
     assert manifest["metadata"]["name"] == "2027"
+
+
+def render_pods(name: str, *overrides: str) -> dict[str, dict]:
+    manifest = yaml.safe_load(build_preset_backend(name, *overrides).preview(JOB, "x"))
+    return {role: template["spec"] for role, template in list_pod_templates(manifest).items()}
+
+
+@pytest.mark.parametrize("name", ["kuberay", "cronjob"])
+@pytest.mark.parametrize("gpus", [0, 2])
+def test_every_pod_tolerates_gpu_nodes_and_sees_only_the_cards_that_it_requests(name, gpus):
+    selector = "+submit.node_selector={cloud.google.com/gke-accelerator:nvidia-l4,pool:lab}"
+    taint = "submit.tolerations=[{key:sku,operator:Exists}]"
+    for role, pod in render_pods(name, f"submit.gpus={gpus}", selector, taint).items():
+        assert [entry["key"] for entry in pod["tolerations"]] == ["nvidia.com/gpu", "sku"]
+        (container,) = pod["containers"]
+        n_cards = container["resources"]["limits"].get("nvidia.com/gpu", 0)
+        assert n_cards == (gpus if role in ("job", "worker") else 0)
+        is_blind = {"name": "NVIDIA_VISIBLE_DEVICES", "value": "void"} in container.get("env", [])
+        assert is_blind == (n_cards == 0)
+        assert pod["nodeSelector"]["pool"] == "lab"
+        assert len(pod["nodeSelector"]) == (1 if gpus and not n_cards else 2)
+
+
+def test_a_job_without_gpus_stays_off_tainted_nodes():
+    assert not any("tolerations" in pod for pod in render_pods("kuberay", "submit.gpus=0").values())
+
+
+@pytest.mark.parametrize(("setting", "user"), [("null", None), ("1234", 1234)])
+def test_the_user_of_the_pods_can_be_chosen_or_left_to_the_cluster(setting, user):
+    for pod in render_pods("kuberay", f"submit.run_as_user={setting}").values():
+        assert pod["securityContext"].get("runAsUser") == user
+        assert pod["securityContext"]["runAsNonRoot"]

@@ -5,12 +5,15 @@ import subprocess
 import sys
 import time
 
+import psutil
 import pytest
 
 from pipeline.errors import RunError, UsageError
 from pipeline.runtime.submission import Job, State, lifecycle
-from tests.support.processes import ROOT
-from tests.support.submissions import build_preset_backend
+from tests.support.guide_table import assert_same_rows
+from tests.support.processes import ROOT, run_job
+from tests.support.servers import wait_until
+from tests.support.submissions import ScriptJob, build_preset_backend
 
 pytestmark = pytest.mark.slow
 
@@ -27,11 +30,6 @@ def submit_script(slurm, tmp_path):
         return scheduler, lifecycle.submit_job(scheduler, job, "one", again=False, log=print)
 
     return submit
-
-
-class ScriptJob(Job):
-    def command(self, python="python"):
-        return [python, "-c", *self.overrides]
 
 
 DRAINING_SCRIPT = """
@@ -93,6 +91,55 @@ def test_a_part_of_a_node_can_be_requested(submit_script):
     code = "import os; print(os.environ['SLURM_CPUS_ON_NODE'], os.environ['SLURM_MEM_PER_CPU'])"
     scheduler, id = submit_script(code, "submit.options=['--mem-per-cpu=100M','-c 1']")
     assert wait_for_end(scheduler, id).phase == "succeeded" and scheduler.read_log(id) == "1 100\n"
+
+
+def test_a_whole_node_is_used_although_the_job_comes_from_an_allocation(submit_script, monkeypatch):
+    monkeypatch.setenv("SLURM_CPUS_PER_TASK", "1")
+    scheduler, id = submit_script("import os; print(os.getenv('SLURM_CPUS_PER_TASK'))")
+    assert wait_for_end(scheduler, id).code == 0 and scheduler.read_log(id) == "None\n"
+
+
+HELD_METHOD = """
+import os, time
+
+def held(model, images, targets):
+    if os.path.exists("hold") and os.path.exists("run/progress.json"):
+        open("holding", "w").close()
+        while os.path.exists("hold"):
+            time.sleep(0.1)
+    return images.abs()
+"""
+
+
+def test_a_run_on_ray_continues_after_a_suspension_of_a_minute(slurm, tmp_path):
+    """The suspension is longer than the timeout of Ray's health and the deadline of an image."""
+    (tmp_path / "mine.py").write_text(HELD_METHOD)
+    run_job("demo", "out=tars", cwd=tmp_path)
+    command = ["run", "tars/*.tar", "model=timm", "model.name=test_efficientnet"]
+    command += ["model.weights=random", "label_check=skip", "methods=[mine.py:held,random_0]"]
+    command += ["players.grid=2"]
+    (tmp_path / "hold").touch()
+    limits = ["cluster.actors=1", "cluster.image_deadline_s=50"]
+    options = ["submit=slurm", "submit.gpus=0", "id=x", "--no-wait"]
+    run_job("submit", *options, "--", *command, *limits, "out=run", cwd=tmp_path)
+    folder = tmp_path / "runs/submitted/x"
+    wait_until(lambda: (tmp_path / "holding").exists() or (folder / "exit").exists())
+    assert not (folder / "exit").exists(), (folder / "log").read_text()
+    number = (folder / "number").read_text()
+    listing = subprocess.check_output(["scontrol", "listpids", number], text=True)
+    processes = [psutil.Process(int(line.split()[0])) for line in listing.splitlines()[1:]]
+    (raylet,) = (process for process in processes if process.name() == "raylet")
+    subprocess.run(["scontrol", "suspend", number], check=True)
+    wait_until(lambda: raylet.status() == psutil.STATUS_STOPPED)
+    time.sleep(60)
+    subprocess.run(["scontrol", "resume", number], check=True)
+    time.sleep(5)  # The driver checks its deadlines while the images are still in flight.
+    (tmp_path / "hold").unlink()
+    scheduler = build_preset_backend("slurm", f"submit.folder={folder.parent}")
+    assert wait_for_end(scheduler, "x") == State(phase="succeeded", code=0)
+    assert "image_deadline_s" not in scheduler.read_log("x")
+    run_job(*command, "cluster.actors=0", "out=local", cwd=tmp_path)
+    assert_same_rows(tmp_path / "run", tmp_path / "local")
 
 
 def test_a_limit_of_two_minutes_is_refused(submit_script, tmp_path):

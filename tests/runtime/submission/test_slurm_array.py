@@ -93,6 +93,16 @@ def test_a_cancelled_task_is_replaced_while_the_others_run_or_wait(scheduler):
     assert wait(scheduler, "x-2").phase == "succeeded" and list_starts() == [*"0123", "join"]
 
 
+def test_a_throttled_array_leaves_a_core_idle(scheduler):
+    Path("hold-0").touch()
+    submit(replace(scheduler, max_running=1))
+    wait_until(list_starts)
+    wait_until(lambda: b"JobArrayTaskLimit" in subprocess.check_output(["squeue", "--format=%r"]))
+    assert list_starts() == ["0"] and "0 running; 1-3 pending" in scheduler.get_state("x").message
+    Path("hold-0").unlink()
+    assert wait(scheduler, "x").phase == "succeeded" and list_starts() == [*"0123", "join"]
+
+
 def test_a_stop_ends_all_jobs_and_changed_inputs_repeat_all_tasks(scheduler):
     for index in "12":
         Path(f"hold-{index}").touch()

@@ -34,13 +34,52 @@ def run_command(monkeypatch):
         (0, ["--mem-per-cpu=4G"], "--exclusive"),
         (0, ["--mem-bind=local"], "--exclusive --mem=0"),
         (0, ["-c4"], ""),
-        (2, [], "--gres=gpu:2 --cpus-per-task=8 --mem=32G"),
-        (1, ["--cpus-per-gpu 2", "--mem-per-gpu=8G"], "--gres=gpu:1"),
-        (1, ["--exclusive"], "--gres=gpu:1 --exclusive --mem=0"),
+        (2, [], "--cpus-per-task=8 --mem=32G"),
+        (1, ["--cpus-per-gpu 2", "--mem-per-gpu=8G"], ""),
+        (1, ["--exclusive"], "--exclusive --mem=0"),
     ],
 )
 def test_default_resources_yield_to_the_users_options(gpus, options, expected):
     assert choose_resources(split_options(options), gpus, 0) == expected.split()
+
+
+def read_directives(*overrides: str) -> list[str]:
+    lines = build_preset_backend("slurm", *overrides).preview(JOB, "x").splitlines()
+    return [word for line in lines if line.startswith("#SBATCH") for word in shlex.split(line)[1:]]
+
+
+@pytest.mark.parametrize("gpus", [0, 1])
+@pytest.mark.parametrize(
+    ("option", "count"),
+    [
+        ("--gres=gpu:a100:4", 4),
+        ("--gres gpu:1g.5gb", 1),
+        ("--gres=scratch:100,gpu:a100:1,gres/gpu:v100:2", 3),
+        ("--gres=shard:8", 1),
+        ("--gpus=a100:2", 2),
+        ("-G 3", 3),
+        ("--gpus-per-node=h100:2", 2),
+        ("--gpus-per-task=2", 2),
+        ("--gpus-per-socket=a100:2 --sockets-per-node=2", 4),
+        ("--tres-per-task=gres/gpu:a100=2", 2),
+    ],
+)
+def test_cards_in_the_options_get_cores_and_memory_and_no_second_request(option, count, gpus):
+    words = read_directives(f"submit.gpus={gpus}", f"submit.options=['{option}']")
+    assert {f"--cpus-per-task={4 * count}", f"--mem={16 * count}G"} <= set(words)
+    assert " ".join(words).endswith(option) and "--exclusive" not in words
+    assert " ".join(words).count("--gres") == option.count("--gres")
+
+
+def test_another_generic_resource_does_not_replace_the_cards():
+    words = read_directives("submit.gpus=2", "submit.options=['--gres=scratch:100']")
+    assert words[-1] == "--gres=gpu:2,scratch:100"
+
+
+def test_two_different_numbers_of_cards_are_refused():
+    with pytest.raises(UsageError, match=r"submit\.gpus=4: .* submit\.options is 1"):
+        read_directives("submit.gpus=4", "submit.options=['--gres=gpu:a100']")
+    assert "--mem=64G" in read_directives("submit.gpus=4", "submit.options=['--gpus=a100:4']")
 
 
 def test_time_limits_are_read_in_every_format():
