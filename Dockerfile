@@ -2,23 +2,34 @@
 # a Ray cluster's nodes, where `pixel-quorum submit submit=ray` runs jobs (docs/clusters.md).
 # Any Debian or Ubuntu with Python 3.11 to 3.14 will do: torch brings its own CUDA.
 ARG BASE=nvidia/cuda:13.0.1-base-ubuntu24.04
-FROM ${BASE}
+FROM ${BASE} AS system
 
 # KubeRay's health checks need wget, and sources such as `pipe:curl ...` need curl.
+# KubeRay starts Ray in a login shell, for which Debian resets the PATH.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends \
-    python3 python3-venv python3-dev ca-certificates curl wget libgl1 libglib2.0-0 \
+    python3 python3-venv python3-dev ca-certificates curl wget libgl1 libglib2.0-0 tini \
  && rm -rf /var/lib/apt/lists/* \
  && useradd --create-home --uid 10001 quorum \
- && install -d -o quorum /opt/pixel-quorum /data
+ && chmod 755 /home/quorum \
+ && install -d -o quorum /opt/pixel-quorum /data \
+ && echo 'export PATH=/opt/pixel-quorum/.venv/bin:$PATH' > /etc/profile.d/pixel-quorum.sh
 
-USER quorum
+# Only these lists reach the next stage, so other edits of pyproject.toml install nothing again.
+FROM system AS requirements
+COPY pyproject.toml /
+RUN mkdir /requirements && python3 -c "import pathlib, tomllib; \
+file = tomllib.loads(pathlib.Path('/pyproject.toml').read_text()); \
+lists = file['project']['optional-dependencies']; \
+lists['core'] = file['project']['dependencies'] + file['build-system']['requires']; \
+[pathlib.Path('/requirements', name).write_text('\n'.join(lists[name])) for name in lists]"
+
+FROM system
+# Kubernetes can verify only of a number that it is not root.
+USER 10001
 WORKDIR /opt/pixel-quorum
-COPY --chown=quorum pyproject.toml constraints.txt README.md LICENSE ./
-COPY --chown=quorum pixel_quorum pixel_quorum
-COPY --chown=quorum pipeline pipeline
-COPY --chown=quorum jobs jobs
-COPY --chown=quorum conf conf
+COPY --from=requirements /requirements requirements
+COPY --chown=quorum constraints.txt ./
 # docs/clusters.md explains these two arguments.
 ARG EXTRAS=captum,clip,cluster,corruptions,demo,dicom,heic,http,lora,query,segment-anything,shapiq,sweep,tensorboard,tiff,zarr
 ARG TORCH=
@@ -27,13 +38,13 @@ ARG TORCH=
 RUN python3 -m venv .venv \
  && if [ -n "$TORCH" ]; then \
       .venv/bin/pip install --no-cache-dir $TORCH \
-      && sed -i -E '/^torch(vision)?==/d' constraints.txt \
+      && sed -i '/^# PyTorch/,$d' constraints.txt \
       && .venv/bin/pip list --format=freeze | grep -E '^torch(vision)?==' >> constraints.txt; \
     fi \
- && .venv/bin/pip install --no-cache-dir -c constraints.txt -e ".[$EXTRAS]" \
+ && .venv/bin/pip install --no-cache-dir -c constraints.txt \
+    $(printf ' -r requirements/%s' core $(echo "$EXTRAS" | tr , ' ')) \
  && .venv/bin/pip install --no-cache-dir -c constraints.txt --force-reinstall --no-deps \
-    opencv-contrib-python-headless \
- && .venv/bin/python -m compileall -q pixel_quorum pipeline jobs
+    opencv-contrib-python-headless
 
 # Ray's dashboard and job server run code for whoever reaches them: ask for a token
 ENV PATH=/opt/pixel-quorum/.venv/bin:$PATH \
@@ -43,7 +54,21 @@ ENV PATH=/opt/pixel-quorum/.venv/bin:$PATH \
 # A Ray node is well while its cluster answers, any other container while its process lives
 HEALTHCHECK --interval=60s --timeout=30s --start-period=60s --retries=3 \
  CMD test ! -e /tmp/ray/ray_current_cluster \
-  || ray health-check --address "$(cat /tmp/ray/ray_current_cluster)"
+  || /opt/pixel-quorum/jobs/entrypoint.sh ray health-check --address "$(cat /tmp/ray/ray_current_cluster)"
 
-ENTRYPOINT ["/opt/pixel-quorum/jobs/entrypoint.sh"]
+# Linux drops the signals for which process 1 has no handler, and Python has none while it starts.
+ENTRYPOINT ["tini", "-s", "--", "/opt/pixel-quorum/jobs/entrypoint.sh"]
 CMD ["jobs.run", "--help"]
+
+# An edit of the sources repeats only the following steps.
+COPY --chown=quorum pyproject.toml README.md LICENSE ./
+COPY --chown=quorum conf conf
+COPY --chown=quorum pixel_quorum pixel_quorum
+COPY --chown=quorum jobs jobs
+COPY --chown=quorum pipeline pipeline
+# Any user may read the sources, whatever the umask of the checkout. With the file in-container,
+# commands warn of results that are on no volume.
+RUN pip install --no-cache-dir --no-deps --no-build-isolation --no-index -e . \
+ && python -m compileall -q pixel_quorum pipeline jobs \
+ && find conf pixel_quorum jobs pipeline ! -perm -o=r -exec chmod a+rX {} + \
+ && touch .venv/in-container

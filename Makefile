@@ -9,7 +9,7 @@ PLAIN := not gpu and not slow and not browser
 # Containers set this variable, and each test process would then compile the project anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup quickstart undesirable answers test test-all test-slow fuzz faults hosts cluster lint format docs notebooks reference benchmark clean
+.PHONY: help setup quickstart undesirable answers test test-all test-slow fuzz faults hosts cluster image lint format docs notebooks reference benchmark clean
 
 help: ## this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/'
@@ -56,9 +56,10 @@ test-all: setup $(QUICK) ## all tests but those that are slow or need a GPU or a
 	$(PYTEST) -m '$(if $(QUICK),thorough and )$(PLAIN)'
 
 test-slow: setup ## everything that .ci/run leaves out and that needs no GPU; takes hours
-# These two lines install Slurm and the other servers. Where that fails, tests are skipped with the reason.
+# These three lines install Slurm, the other servers and buildah. Where that fails, tests are skipped with the reason.
 	-$(BIN)/python -m tests.support.servers
 	-$(BIN)/python -m tests.support.hosts
+	-$(BIN)/python -m tests.support.image
 	WORKER_HOSTS=4 $(PYTEST) -rsfE -m 'slow and not gpu and not browser'
 	.ci/wheel test_every_job
 
@@ -76,6 +77,10 @@ hosts: setup ## test faults of simulated hosts, their network and their object s
 cluster: setup ## install Slurm, S3 and Kubernetes' API server, and submit jobs to them and to Ray; needs root
 	-$(BIN)/python -m tests.support.servers
 	$(BIN)/python -m pytest -m slow -rsfE tests/runtime/submission --ignore-glob='*_on_hosts.py'
+
+image: setup ## build the container image and test it, with Docker or else as root with buildah; needs 20 GB
+	$(BIN)/python -m tests.support.image
+	$(BIN)/python -m pytest -m slow -rPsfE tests/jobs/test_built_image.py
 
 lint: setup ## ruff, pyright, import-linter
 	$(BIN)/ruff check .

@@ -1,15 +1,10 @@
-"""Replay the Dockerfile in a folder, to check that the copied files are enough to run a job.
-
-Packages come from this environment instead of an index; Debian's are not installed.
-"""
+"""The Dockerfile and the entrypoint, without a builder. `test_built_image.py` builds them."""
 
 import os
 import re
-import shlex
 import shutil
 import subprocess
 import sys
-import sysconfig
 import tomllib
 from pathlib import Path
 
@@ -19,7 +14,7 @@ from tests.support.processes import ROOT
 
 STEPS = [
     tuple(line.strip().split(" ", 1))
-    for line in re.sub(r"\\\n|#.*\n", " ", (ROOT / "Dockerfile").read_text()).splitlines()
+    for line in re.sub(r"(?m)\\\n|^#.*\n", " ", (ROOT / "Dockerfile").read_text()).splitlines()
     if line.strip()
 ]
 
@@ -30,51 +25,6 @@ def find_step(kind: str, containing: str = "") -> str:
         " ".join(text.split()) for name, text in STEPS if name == kind and containing in text
     )
     return arguments
-
-
-@pytest.fixture(scope="module")
-def image(tmp_path_factory) -> Path:
-    """The folder that the image holds, with its virtual environment."""
-    folder = tmp_path_factory.mktemp("image")
-    for kind, text in STEPS:
-        if kind == "COPY":
-            *sources, target = [w for w in text.split() if not w.startswith("--")]
-            for source in sources:
-                if (ROOT / source).is_dir():
-                    ignored = shutil.ignore_patterns("__pycache__")
-                    shutil.copytree(ROOT / source, folder / target, ignore=ignored)
-                else:
-                    shutil.copy(ROOT / source, folder / target)
-    subprocess.run([sys.executable, "-m", "venv", "--without-pip", ".venv"], cwd=folder, check=True)
-    python = folder / ".venv" / "bin" / "python"
-    site_query = subprocess.run(
-        [python, "-c", "import sysconfig; print(sysconfig.get_path('purelib'))"],
-        capture_output=True,
-        text=True,
-        check=True,
-    )
-    packages = [sysconfig.get_path("purelib"), *(p for p in sys.path if p.endswith("-packages"))]
-    Path(site_query.stdout.strip(), "host_packages.pth").write_text(
-        "\n".join(dict.fromkeys(packages))
-    )
-    pip = [sys.executable, "-m", "pip", "--python", str(python), "install", "--quiet"]
-    offline = ["--no-deps", "--no-build-isolation", "--no-index", "--ignore-installed"]
-    subprocess.run([*pip, *offline, "-e", "."], cwd=folder, check=True)
-    return folder
-
-
-def run_entrypoint(image: Path, *command: str, **env: str) -> subprocess.CompletedProcess:
-    """Run a command through the image's entry point."""
-    (entry,) = re.findall(r"/jobs/\S+\.sh", find_step("ENTRYPOINT"))
-    path = f"{image}/.venv/bin:{os.environ['PATH']}"
-    return subprocess.run(
-        [f"{image}{entry}", *command],
-        cwd=image,
-        env={"PATH": path, "HOME": str(image), **env},
-        capture_output=True,
-        text=True,
-        timeout=300,
-    )
 
 
 def test_the_image_installs_curl_and_transformers():
@@ -102,59 +52,67 @@ def test_build_arguments_choose_the_extras_and_pytorch(tmp_path, torch):
     constraints = Path(shutil.copy(ROOT / "constraints.txt", tmp_path))
     before = set(constraints.read_text().splitlines())
     env = {"PATH": f"{programs}:{os.environ['PATH']}", "TORCH": torch, "EXTRAS": "s3,dicom"}
-    command = ["sh", "-c", find_step("RUN", "pip install")]
+    command = ["sh", "-c", find_step("RUN", "$EXTRAS")]
     *torch_calls, project_call, _ = subprocess.check_output(
         command, cwd=tmp_path, env=env, text=True
     ).splitlines()
     assert torch_calls == [f"install --no-cache-dir {torch}"] * bool(torch)
-    assert project_call.endswith("-c constraints.txt -e .[s3,dicom]")
+    assert project_call.endswith("-r requirements/core -r requirements/s3 -r requirements/dicom")
     after = set(constraints.read_text().splitlines())
-    assert after - before == set(torch.split()) and len(after) == len(before)
+    assert after - before == set(torch.split()) and "nvidia-ml-py" in str(after)
+    assert any(pin.startswith(("triton", "nvidia-cu", "cuda-")) for pin in after) == (not torch)
 
 
-@pytest.mark.slow
-def test_copied_files_are_enough_to_run_a_job(image):
-    process = run_entrypoint(image, *shlex.split(re.sub(r'[\[\],"]', " ", find_step("CMD"))))
-    assert process.returncode == 0, process.stderr
-    assert "pixel-quorum run photos/" in process.stdout
-    assert "curve_points: null" in process.stdout  # The help reads this from the copy of conf/.
-    process = run_entrypoint(image, "jobs.demo", f"out={image}/demo")
-    assert "8 photographs into 2 demo shards" in process.stdout, process.stderr
-    location_query = run_entrypoint(
-        image, "python", "-c", "from pixel_quorum import errors; print(errors.__file__)"
-    )
-    assert location_query.stdout.strip() == f"{image}/pipeline/errors.py"
+def run_entrypoint(*command: str, **env: str) -> subprocess.CompletedProcess:
+    env = {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin"} | env
+    script = ROOT / "jobs/entrypoint.sh"
+    return subprocess.run([script, *command], cwd=ROOT, env=env, capture_output=True, text=True)
 
 
-@pytest.mark.slow
-def test_ray_head_never_starts_without_an_auth_token(image):
-    script = image / "ray"
-    script.write_text('#!/bin/sh\necho "$RAY_AUTH_MODE $*" >> calls.log\numask >> calls.log\n')
-    script.chmod(0o755)
-    (image / "calls.log").unlink(missing_ok=True)
+@pytest.mark.parametrize(
+    ("command", "status", "text"),
+    [
+        ("", 0, "Main commands"),
+        ("--help", 0, "Main commands"),
+        ("--version", 0, "pixel-quorum 0."),
+        ("quikstart", 2, "Use one of quickstart"),
+        ("echo hello", 0, "hello"),
+    ],
+)
+def test_the_entrypoint_runs_programs_and_passes_the_rest_to_our_command(command, status, text):
+    process = run_entrypoint(*command.split())
+    assert process.returncode == status and text in process.stdout + process.stderr
 
-    def record_ray_calls(*command: str, **env: str) -> list[str]:
-        run_entrypoint(
-            image,
-            "env",
-            f"PATH={image}:/usr/bin:/bin",
-            *command,
-            PATH=f"{image}:/usr/bin:/bin",
-            **env,
-        )
-        lines = (image / "calls.log").read_text().splitlines()
-        (image / "calls.log").unlink()
-        return lines[::2]
 
+RAY_STAND_IN = """#!/bin/sh
+if [ "$1" = get-auth-token ]; then mkdir "$HOME/.ray" && echo new > "$HOME/.ray/auth_token"
+else
+  file="${RAY_AUTH_TOKEN_PATH:-$HOME/.ray/auth_token}"
+  echo "$RAY_AUTH_MODE ${RAY_AUTH_TOKEN:-$(cat "$file")}"
+fi
+"""
+
+
+@pytest.mark.parametrize("home", [".", "missing"])
+def test_ray_head_never_starts_without_an_auth_token(tmp_path, home):
+    (tmp_path / "ray").write_text(RAY_STAND_IN)
+    (tmp_path / "ray").chmod(0o755)
+    env = {
+        "PATH": f"{tmp_path}:/usr/bin:/bin",
+        "HOME": f"{tmp_path}/{home}",
+        "TMPDIR": str(tmp_path),
+    }
     head = ("ray", "start", "--head", "--block")
-    token_call = "token get-auth-token --generate"
-    assert record_ray_calls(*head) == [token_call, "token start --head --block"]
-    assert record_ray_calls(*head, RAY_AUTH_TOKEN="x" * 64) == ["token start --head --block"]
-    assert record_ray_calls("ray", "start", "--address=a:1") == ["token start --address=a:1"]
+    assert run_entrypoint("ray", "start", "--address=a:1", **env).stdout == "token \n"
+    assert run_entrypoint(*head, **env, RAY_AUTH_TOKEN="given").stdout == "token given\n"
+    assert not (tmp_path / ".ray").exists()
+    assert run_entrypoint(*head, **env).stdout == "token new\n"
+    assert run_entrypoint("ray", "health-check", **env).stdout == "token new\n"
+    assert (tmp_path / ".ray/auth_token").stat().st_mode & 0o777 == 0o600
 
 
 def test_image_has_an_unprivileged_user_a_health_check_and_token_authentication():
     kinds = [kind for kind, _ in STEPS]
-    assert find_step("USER") == "quorum" and kinds.index("USER") < kinds.index("COPY")
+    assert find_step("USER") == "10001"
     assert "HEALTHCHECK" in kinds and "RAY_AUTH_MODE=token" in find_step("ENV")
-    assert find_step("FROM") == "${BASE}"
+    assert find_step("FROM", "BASE") == "${BASE} AS system"
