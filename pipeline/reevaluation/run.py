@@ -218,11 +218,6 @@ def list_night_evaluations(settings: dict[str, Any], baseline: Baseline) -> list
     return evaluations
 
 
-def build_evaluation_settings(settings: dict[str, Any], baseline: Baseline) -> dict[str, Any]:
-    """Return the evaluation of a baseline with one metric. Programs of earlier releases call it."""
-    return list_night_evaluations(settings, baseline)[0]
-
-
 def _get_default(schema_field: Any) -> Any:
     """Return the default of a dataclass field, with a nested dataclass as a dictionary."""
     has_plain_default = schema_field.default is not dataclasses.MISSING

@@ -137,7 +137,7 @@ class Gaps:
             return f"{name} is still being computed, or its job was killed ({directory.holder})"
         if not directory.parts:
             return f"{name} has no rows yet"
-        if directory.scope is None:  # The first releases had no such folder.
+        if directory.scope is None:  # Without the whole folder, it has recorded no command.
             is_recorded = bool(directory.run.list_names(SCOPE_FOLDER))
             return f"the last command in {name} has not finished" * is_recorded
         n_missing = 0 if _has_stopped_with_verdict(directory) else self._count_missing(last)
