@@ -43,6 +43,10 @@ value: The result of the metric. If the metric has no curve, the columns of the 
 stride: With `curve_points`, the curve holds its ends and one in so many inner points. Its two areas are then biased, and `flip` is null. For a whole curve, this column is null.
 correct: With `read=accuracy`, whether a label is predicted at each point of the curve.
 counts: For a metric that is pooled over the data set, the numerator and the denominator of each of its ratios in turn. `value` is then the result of this image alone.
+mosaic_cell: For the metric `mosaic`, the image's cell from 0 to 3, counted row by row.
+mosaic_shards: The shards of the images in the three other cells, in the same order.
+mosaic_keys: The keys of these images.
+mosaic_heat: The heatmap of the mosaic for the report, in the format of `heat` with at most 28 x 28 cells.
 smoothed: Whether a metric over pixels has read the bilinear enlargement of cells that `scores` reads as blocks. It is null for methods without such cells, and before version 0.3.0.
 order_model: The model on which the order was found, if it differs from `model`.
 order_weights: A short hash of the weights of `order_model`.

@@ -1,4 +1,4 @@
-# Four controls that never ask the model: a random order, a narrow centre, noise in each pixel and an almost flat map. The table tests each method against all of them.
+# Five controls that never ask the model: a random order, a narrow centre, noise in each pixel, an almost flat map and an edge detector. The table tests each method against all of them.
 random_0:
   _target_: pipeline.attribution.methods.random.Random
 narrow_center:
@@ -8,3 +8,5 @@ pixel_noise:
   _target_: pipeline.attribution.methods.controls.PixelNoise
 almost_flat:
   _target_: pipeline.attribution.methods.controls.AlmostFlat
+sobel_edges:
+  _target_: pipeline.attribution.methods.controls.SobelEdges

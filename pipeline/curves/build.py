@@ -5,7 +5,7 @@ order: the model, the data, the players, the masking and the method. The row fin
 metric and the evaluation masking. A run with a new metric can therefore reuse stored orders.
 """
 
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import islice
@@ -33,6 +33,7 @@ from ..studies.base.work import build_methods, load_configured_model, open_datas
 from ..studies.base.work.donor_pool import build_donor_pool, describe_donors
 from .evaluation import Evaluation, Scoring
 from .joint_work import JointWork
+from .other_images import check_can_explain_other_images
 from .stored_orders import OrderSource, find_order_source
 from .transfer import (
     TransferWork,
@@ -60,7 +61,7 @@ def build(
     masked = [x for x, metric in metrics.items() if MetricTraits(metric).uses_curve_masking]
     scorings = list(evaluation.iter_scorings(masked))
     build_subwork = _prepare_subworks(
-        settings, evaluation, model or load_configured_model(settings, device)
+        settings, evaluation, model or load_configured_model(settings, device), metrics.values()
     )
     explaining = build_subwork(Regions(), evaluation.curve_masking, ())
     # Without a table in which a gap could stand, the dry run refuses such a method.
@@ -119,7 +120,9 @@ def _add_spelling(
     )
 
 
-def _prepare_subworks(settings: Settings, evaluation: Evaluation, model: Model) -> SubworkBuilder:
+def _prepare_subworks(
+    settings: Settings, evaluation: Evaluation, model: Model, metrics: Collection[Metric]
+) -> SubworkBuilder:
     """Build the components that all subworks share, and identify the orders."""
     plugins = evaluation.plugins
     answer = build_component(evaluation.answer, "answer", plugins) if evaluation.answer else None
@@ -134,7 +137,9 @@ def _prepare_subworks(settings: Settings, evaluation: Evaluation, model: Model) 
     curve_maskings = map(
         build_curve_masking, [evaluation.curve_masking, *evaluation.curve_maskings]
     )
-    donor_pool = build_donor_pool([masking, *curve_maskings], model, data, classes)
+    for metric in metrics:
+        check_can_explain_other_images(metric, players, answer)
+    donor_pool = build_donor_pool([masking, *curve_maskings, *metrics], model, data, classes)
     methods: Mapping[str, Method] = {
         name: place_method(method, model.device) for name, method in build_methods(settings).items()
     }
@@ -164,7 +169,7 @@ def _prepare_subworks(settings: Settings, evaluation: Evaluation, model: Model) 
 
     def build_subwork(metric: Metric, node: Settings, left_out: Container[str]) -> CurvesWork:
         curve_masking = build_curve_masking(node)
-        shared = scoring_model | describe_donors(donor_pool, curve_masking)
+        shared = scoring_model | describe_donors(donor_pool, curve_masking, metric)
         shared["curve_masking"] = describe_component(curve_masking)
 
         def identify_rows(metric: Metric, name: str) -> str:

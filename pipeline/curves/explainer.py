@@ -36,6 +36,7 @@ from ..inference.players import Players, decode_heatmap, encode_heatmap
 from ..inference.players.protocol import PlayersTraits
 from ..models import Model
 from ..studies.base.work import Row
+from .other_images import ImageExplainer
 from .rows import ORDER_COLUMNS
 
 
@@ -160,7 +161,9 @@ class Explainer:
                         )
                         last_scored = order
                     columns = order.columns | scores
-                    order = OrderResult(replace(order.attribution, full_heat_HW=None), columns)
+                    order = OrderResult(
+                        replace(order.attribution, full_heat_HW=None, exact_heat_HW=None), columns
+                    )
                 results[objective] = order = yield from self._add_interactions(
                     session, games, method, objective, order, shared.singles
                 )
@@ -232,6 +235,9 @@ class Explainer:
             attribution = replace(
                 attribution, scores_N=torch.from_numpy(gains_N), has_gain_map=True
             )
+        explain_image = ImageExplainer(
+            self.model, self.players, self.masking, method, attribution.has_gain_map
+        )
         metric_input = replace(
             select_heatmap(self.metric, attribution),
             # The outputs that the search saw along its order are only valid under its own masking.
@@ -239,6 +245,7 @@ class Explainer:
             # Some metrics run the method again, which is not possible for a user's fixed heatmap.
             method=None if MethodTraits(method).is_stored else method,
             masking=self.masking,
+            explain_image=None if MethodTraits(method).is_stored else explain_image,
         )
         scoring = self.metric.judge(metric_input, objective, games[self.curve_masking])
         metric = self.metric.metric if isinstance(self.metric, Estimated) else self.metric

@@ -46,6 +46,9 @@ SCHEMA = pa.schema(
         ("correct", pa.list_(pa.bool_())),
         ("counts", pa.list_(pa.int32())),
         ("smoothed", pa.bool_()),
+        ("mosaic_cell", pa.int32()),
+        *((name, pa.list_(pa.string())) for name in ("mosaic_shards", "mosaic_keys")),
+        ("mosaic_heat", pa.binary()),
     ]
 )
 CURVES = RowKind("evaluate", "results", SCHEMA, "objective", "pixel-quorum run")

@@ -68,6 +68,7 @@ DEFAULT_NAMES = {
     "narrow_center": "Centre",
     "pixel_noise": "Noise",
     "almost_flat": "Flat",
+    "sobel_edges": "Edges",
     "random": "Random",
     "random_0": "Random",
     "random_1": "Random (seed 1)",

@@ -44,12 +44,16 @@ class Attribution:
             `pipeline.inference.players.downsample_heatmap`.
         full_heat_HW: The heatmap at the resolution of the input. Rows do not store it, and only
             the metrics that need it get it.
+        exact_heat_HW: That heatmap in float64, if a function has returned it so. Rounding it to
+            `full_heat_HW` may have made different values equal.
         is_smoothed: Whether that is the bilinear enlargement of cells that `scores_N` reads as
             flat blocks.
         details: Additional JSON-compatible results that are specific to the method.
         method: The method that produced this result. The evaluation fills it in for the metric.
         masking: The masking that the method used, also filled in for the metric. None means that
             the method and the metric use the same masking.
+        explain_image: Also filled in for the metric. Given another normalised image and an
+            objective, it returns a coroutine that runs the method and returns a heatmap (H, W).
         has_gain_map: Whether the evaluation has replaced `scores_N` by a search's gain map.
     """
 
@@ -62,9 +66,11 @@ class Attribution:
     heat_hw: Tensor | None = None
     full_heat_HW: Tensor | None = None
     is_smoothed: bool = False
+    exact_heat_HW: Tensor | None = None
     details: dict[str, Any] | None = None
     method: "Method | None" = None
     masking: Any = None
+    explain_image: Callable[[Tensor, Objective], Generator[Query, Any, Tensor]] | None = None
     has_gain_map: bool = False
 
 
@@ -88,6 +94,7 @@ class Method(Protocol):
     - `compares_many_candidates`: False if a search gains nothing from a fast copy of the model.
     - `has_separate_orders`: True if it computes an order for each objective, so that the costs of
       its rows add up. The default is False, which means that one order serves both.
+    - `explain_objective(game, objective)`: A coroutine for only one of its separate orders.
     - `is_control`: True if it ignores the model. A table folds it into the row of `controls`.
       Nothing else makes a method a control.
     - `description`: For a control, the phrase by which a table's protocol names it.
@@ -149,6 +156,7 @@ class MethodTraits(Traits):
     usual_forwards = Trait[Callable[[int], int] | None](None)
     compares_many_candidates = Trait[bool | None](None)
     has_separate_orders = Trait[bool | None](None)
+    explain_objective = Trait[Callable[..., Generator[Query, Any, Attribution]] | None](None)
     is_stored = Trait(False)
     is_control = Trait(False)
     description = Trait("")

@@ -9,7 +9,7 @@ from typing import ClassVar
 
 import numpy as np
 import torch
-from scipy.ndimage import gaussian_filter
+from scipy.ndimage import gaussian_filter, sobel
 from torch import Tensor
 
 from ...core.components.limits import above, setting, up_to
@@ -125,3 +125,23 @@ class AlmostFlat(HeatMap, place="almost_flat"):
         heat_HW = torch.ones(image_CHW.shape[1:])
         heat_HW[0, 0] = 0
         return heat_HW
+
+
+@dataclass(frozen=True, kw_only=True)
+class SobelEdges(HeatMap, place="sobel_edges"):
+    """A control that is the length of the Sobel gradient of the normalised channels' mean.
+
+    Objects have more edges than backgrounds, and edges are what an interpolation cannot restore.
+    """
+
+    component_id: ClassVar[str] = "pipeline.methods.controls.SobelEdges"
+
+    forwards = 0
+    is_control = True
+    description = "an edge detector"
+
+    def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
+        """Return the heatmap (H, W), without running the model. The border is mirrored."""
+        yield from ()
+        grey_HW = image_CHW.float().mean(0).numpy(force=True)
+        return torch.from_numpy(np.hypot(sobel(grey_HW, 0), sobel(grey_HW, 1)))

@@ -5,14 +5,14 @@ loses the least AUC. docs/benchmarks.md lists the losses. A test checks that the
 the presets in conf/methods.
 """
 
-from collections.abc import Mapping
+from collections.abc import Generator, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal, get_args
 
 from ...core.compat.old_members import serve_old_members
 from ...core.components import describe_component
 from ...core.components.limits import Component
-from ...inference.game import OBJECTIVES, Game, Objective
+from ...inference.game import OBJECTIVES, Game, Objective, Query
 from ...inference.masking.black import Black
 from ...inference.masking.mean import Mean
 from ...inference.masking.zero import Zero
@@ -29,7 +29,7 @@ from ..searches.probes.stale import Stale
 from ..searches.revised import Revised
 from ..searches.rivals import Rivals
 from ..searches.screened import Screened
-from .base import Explanation, MethodCoroutine
+from .base import Attribution, Explanation, MethodCoroutine
 from .subset import Subset
 
 Quality = Literal["draft", "good", "exact"]
@@ -279,8 +279,14 @@ class Fast(Component):
         """Return an insertion order and a deletion order, each from its own search."""
         explanation: Explanation = {}
         for objective in self.objectives:
-            explanation |= yield from self.build_method(objective, game).explain(game)
+            explanation[objective] = yield from self.explain_objective(game, objective)
         return explanation
+
+    def explain_objective(
+        self, game: Game, objective: Objective
+    ) -> Generator[Query, Any, Attribution]:
+        """Search the order of one objective."""
+        return (yield from self.build_method(objective, game).explain(game))[objective]
 
 
 @serve_old_members

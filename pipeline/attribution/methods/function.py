@@ -66,8 +66,10 @@ class FunctionMethod(UserFunction, HeatMap):
             seed = int(game.rng(self.seed).integers(2**32))
             row = partial(self._compute_heatmap, game.view.image_CHW, game.target, seed)
             ((heat_hw, n_forwards),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
-        self._check_result(heat_hw)
-        attribution = self.rank_by_heatmap(heat_hw, game.regions_HW, n_forwards)
+        self._check_result(heat_hw.float())
+        attribution = self.rank_by_heatmap(heat_hw.float(), game.regions_HW, n_forwards)
+        if heat_hw.dtype == torch.float64 and heat_hw.shape == game.regions_HW.shape:
+            attribution = replace(attribution, exact_heat_HW=heat_hw)
         return use_for_all_objectives(attribution, self.objectives)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
@@ -75,8 +77,8 @@ class FunctionMethod(UserFunction, HeatMap):
         seed = zlib.crc32(image_CHW.float().numpy(force=True).tobytes(), self.seed)
         row = partial(self._compute_heatmap, image_CHW, target, seed)
         ((heat_hw, _),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
-        self._check_result(heat_hw)
-        return upsample_heatmap(heat_hw, image_CHW.shape[1:])
+        self._check_result(heat_hw.float())
+        return upsample_heatmap(heat_hw.float(), image_CHW.shape[1:])
 
     def _check_result(self, heat_hw: Tensor) -> None:
         advice = "Check whether it divides by zero, such as by the maximum of an empty heatmap."
@@ -148,7 +150,8 @@ def _convert_to_array(name: str, result: Any) -> np.ndarray:
     if isinstance(result, list | tuple) and len(result) == 1:
         (result,) = result
     if isinstance(result, Tensor):
-        result = (result.float() if result.is_floating_point() else result).numpy(force=True)
+        is_narrow = result.is_floating_point() and result.dtype != torch.float64
+        result = (result.float() if is_narrow else result).numpy(force=True)
     if not isinstance(result, np.ndarray):
         raise UsageError(
             f"The function {name} returned {type(result).__name__}. Return only the heatmaps, as "
@@ -158,11 +161,15 @@ def _convert_to_array(name: str, result: Any) -> np.ndarray:
 
 
 def _read_heatmap(name: str, result: np.ndarray, n_channels: int, layout: InputLayout) -> Tensor:
-    """Convert a function's result for one image to a map (h, w)."""
+    """Convert a function's result for one image to a map (h, w), which keeps any float64."""
     np.save(buffer := io.BytesIO(), result)
     try:
-        return decode_heatmap_file(
+        heat_hw = decode_heatmap_file(
             f"The result of {name}", buffer.getvalue(), n_channels, layout
         ).heat_HW
     except ValueError as error:
         raise UsageError(str(error).replace("Save ", "Return ")) from None
+    is_wide = result.dtype.itemsize > 4 or result.dtype.kind in "iu"
+    if is_wide and result.size == heat_hw.numel():
+        return torch.from_numpy(result.astype(np.float64).reshape(heat_hw.shape))
+    return heat_hw

@@ -1,6 +1,6 @@
 """Find MoXI's orders under two maskings in turn, so that they depend less on either of them."""
 
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import cycle
 from typing import Any, ClassVar
@@ -109,6 +109,15 @@ class Robust(Component, place="moxi_robust"):
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Estimate each player's importance once, and search an insertion and a deletion order."""
+        return self._search_orders(game, self.objectives)
+
+    def explain_objective(
+        self, game: Game, objective: Objective
+    ) -> Generator[Query, Any, Attribution]:
+        """Search the order of one objective."""
+        return (yield from self._search_orders(game, [objective]))[objective]
+
+    def _search_orders(self, game: Game, objectives: Sequence[Objective]) -> MethodCoroutine:
         if self.masking == game.masking:
             raise UsageError(
                 f"moxi_robust.masking: The search needs two maskings, but the run's masking is "
@@ -120,7 +129,7 @@ class Robust(Component, place="moxi_robust"):
         running_N, n_measured = yield from count_coalitions(first_round)
 
         explanation: Explanation = {}
-        for objective in self.objectives:
+        for objective in objectives:
             search = self._hide_players(game, objective, prior_N, running_N)
             cached_search = cache_coalitions(search, game.n_players, game.ends)
             attribution, n_forwards = yield from count_coalitions(cached_search)

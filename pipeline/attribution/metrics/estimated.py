@@ -36,6 +36,11 @@ class Estimated:
         return self.metric.reads_pixels
 
     @property
+    def ranks_pixels(self) -> bool:
+        """Whether the wrapped metric orders the players by the ranks of their pixels."""
+        return MetricTraits(self.metric).ranks_pixels
+
+    @property
     def more_is_better(self) -> Mapping[str, bool]:
         """Whether a higher value is better, for each measure of the wrapped metric."""
         return get_declared_directions(self.metric)

@@ -57,6 +57,6 @@ def select_heatmap(metric: Any, attribution: Attribution) -> Attribution:
 
 
 def _rejects_copy(metric: Any, is_pooled: bool) -> bool:
-    if MetricTraits(metric).reads_heatmap_scale:
-        return True  # Every stored copy is divided by its largest magnitude.
+    if MetricTraits(metric).reads_heatmap_scale or MetricTraits(metric).ranks_pixels:
+        return True  # Every stored copy is divided by its largest magnitude, and rounded.
     return is_pooled and bool(MetricTraits(metric).reads_pixels)

@@ -1,11 +1,13 @@
 """Read the importance of each player or pixel from any kind of explanation."""
 
+import numpy as np
 import torch
 from torch import Tensor
 
 from ...inference.game import Game
 from ...inference.players import compute_rank_scores, upsample_heatmap
 from ..methods import Attribution
+from ..methods.base import rank_players
 
 
 def compute_player_importance(attribution: Attribution, n_players: int) -> Tensor:
@@ -36,6 +38,24 @@ def compute_pixel_importance(attribution: Attribution, game: Game) -> Tensor:
     if attribution.heat_hw is not None:
         return upsample_heatmap(attribution.heat_hw, game.regions_HW.shape)
     return compute_player_importance(attribution, game.n_players).float()[game.regions_HW]
+
+
+def get_exact_heatmap(attribution: Attribution, game: Game) -> Tensor | None:
+    """Return the heatmap (H, W) in the precision of its method, or None if there is none."""
+    if attribution.heat_hw is None and attribution.full_heat_HW is None:
+        return None
+    exact_HW = attribution.exact_heat_HW
+    return compute_pixel_importance(attribution, game) if exact_HW is None else exact_HW
+
+
+def order_by_pixel_ranks(heatmap_HW: Tensor, regions_HW: Tensor) -> list[int]:
+    """Order the players by the mean rank of their pixels. Equal pixels share their mean rank."""
+    _, level_P, count_V = np.unique(
+        heatmap_HW.numpy(force=True).ravel(), return_inverse=True, return_counts=True
+    )
+    rank_P = (count_V.cumsum() - count_V / 2)[level_P]
+    regions_P = regions_HW.flatten()
+    return rank_players(regions_P.bincount(torch.from_numpy(rank_P)) / regions_P.bincount())
 
 
 def get_pointed_regions(attribution: Attribution, game: Game) -> Tensor | None:

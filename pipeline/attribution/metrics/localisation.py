@@ -55,6 +55,18 @@ def compute_energy(heatmap_HW: Tensor, object_HW: Tensor) -> float:
     return float(positive_HW[object_HW.numpy()].sum(dtype=float) / total) if total else 0.0
 
 
+def compute_top_share(heatmap_HW: Tensor, object_HW: Tensor, top: float) -> float:
+    """Return the object's share of the fraction `top` of the pixels with the highest values.
+
+    Equal pixels at the threshold divide the remaining places, as a random order would on average.
+    """
+    heat_P, is_object_P = heatmap_HW.numpy(force=True).ravel(), object_HW.numpy().ravel()
+    n_top = max(1, round(top * len(heat_P)))
+    threshold = np.partition(heat_P, -n_top)[-n_top]
+    above_A, tied_T = is_object_P[heat_P > threshold], is_object_P[heat_P == threshold]
+    return float((above_A.sum() + (n_top - len(above_A)) * tied_T.mean()) / n_top)
+
+
 def compute_average_precision(
     heatmap_HW: Tensor, object_HW: Tensor, background: bool, ignored_HW: Tensor
 ) -> float:

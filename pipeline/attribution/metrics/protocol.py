@@ -25,11 +25,14 @@ class Metric(Protocol):
     - `reads_magnitudes`: True if it reads more than the order, so that a search gives it the map of
       its gains as `scores_N`. The default is the value of `reads_pixels`.
     - `reads_heatmap_scale`: True if multiplying the heatmap by a positive number may matter.
+    - `ranks_pixels`: True if it orders the players by the ranks of the whole heatmap's pixels.
     - `reads_labels`: True if it needs the true class, `game.view.sample.label`.
     - `scored_objectives`: The objectives that get a row. The default is both.
     - `members`: The extensions of further files of a sample, such as `json` for boxes, that
       `game.view.sample` must contain.
     - `explains_again`: How many times the metric runs the explanation method again for an image.
+    - `explains_other_images`: True if it calls `attribution.explain_image`. It then gets other
+      images of the data set as `game.view.donors`, and scores only a method's first objective.
     - `follows_order(objective)`: Whether the curve in the column `log_odds` takes one player per
       step, in the method's order. Only such a curve yields interactions. The default is True.
     - `fits(methods, n_players)`: Raises UsageError for methods that the metric cannot score.
@@ -69,7 +72,9 @@ class MetricTraits(Traits):
     reads_magnitudes = Trait[bool | None](None)
     reads_peak = Trait(False)
     reads_heatmap_scale = Trait(False)
+    ranks_pixels = Trait(False)
     explains_again = Trait(0)
+    explains_other_images = Trait(False)
     follows_order = Trait[Callable[[Objective], bool] | None](None)
     fits = Trait[Callable[[Mapping[str, Any], int], None] | None](None)
     members = Trait[Sequence[str]](())
@@ -83,7 +88,8 @@ class MetricTraits(Traits):
 
     def select_objectives(self, method: Any) -> list[Objective]:
         """Return those objectives of a method that the metric scores."""
-        return [name for name in method.objectives if name in self.scored_objectives]
+        names: list[Objective] = [x for x in method.objectives if x in self.scored_objectives]
+        return names[:1] if self.explains_other_images else names
 
     @property
     def is_over_players(self) -> bool:

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 from functools import partial
-from typing import ClassVar
+from typing import ClassVar, Literal
 
 from ...core.components.limits import setting
 from ...inference.game import Game, Objective, VariantGameQuery
@@ -11,6 +11,7 @@ from ..methods import Attribution
 from .curve_metric import CurveMetric
 from .curve_sampling import CurveSample, is_searched_curve
 from .curves import compute_curve_fractions, reverse_order
+from .importance import get_exact_heatmap, order_by_pixel_ranks
 from .protocol import MetricTask
 
 
@@ -27,8 +28,16 @@ class Regions(CurveMetric):
     insertion_masking: Masking | None = setting(None, later=True)
     # The masking of the deletion curve. null uses curve_masking.
     deletion_masking: Masking | None = setting(None, later=True)
+    # How a heatmap orders the players. mean: by the mean of their pixels | rank: by the mean of
+    # their pixels' ranks, which no increasing function of the heatmap changes
+    pooling: Literal["mean", "rank"] = setting("mean", later=True)
 
     reads_pixels: ClassVar[bool] = False
+
+    @property
+    def ranks_pixels(self) -> bool:
+        """Whether the players of a heatmap are ordered anew, from all of its pixels."""
+        return self.pooling == "rank"
 
     def forwards(self, n_players: int) -> int:
         """Return the number of forward passes for one curve: one per point between its ends."""
@@ -36,7 +45,7 @@ class Regions(CurveMetric):
 
     def follows_order(self, objective: Objective) -> bool:
         """Return whether the curve takes the players in the order of the method."""
-        return self.first == "most"
+        return self.first == "most" and not self.ranks_pixels
 
     def judge(
         self, attribution: Attribution, objective: Objective, game: Game, points: int | None = None
@@ -45,6 +54,9 @@ class Regions(CurveMetric):
         masking = self.get_masking(objective)
         order = attribution.order
         path = attribution.path
+        if self.ranks_pixels and (heatmap_HW := get_exact_heatmap(attribution, game)) is not None:
+            assert game.regions_HW is not None
+            order, path = order_by_pixel_ranks(heatmap_HW, game.regions_HW), None
         if self.first == "least":
             order = reverse_order(order, game.n_players)
             path = None

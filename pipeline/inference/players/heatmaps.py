@@ -12,17 +12,17 @@ MAX_STORED_CELLS_PER_SIDE = 56
 """At an input size of 224, one cell of a stored heatmap covers 4 x 4 pixels."""
 
 
-def downsample_heatmap(heat_HW: Tensor) -> Tensor:
+def downsample_heatmap(heat_HW: Tensor, max_side: int = MAX_STORED_CELLS_PER_SIDE) -> Tensor:
     """Reduce a heatmap to the resolution and precision in which it is stored.
 
     A cell is a rectangle of pixels that becomes one value of the result.
 
     Returns:
-        The mean of each cell, (h, w), with at most 56 cells per side. The means are divided by
-        their largest magnitude and rounded to half precision. The dtype is float32.
+        The mean of each cell, (h, w), with at most `max_side` cells per side. The means are divided
+        by their largest magnitude and rounded to half precision. The dtype is float32.
     """
     height, width = heat_HW.shape
-    size = (min(MAX_STORED_CELLS_PER_SIDE, height), min(MAX_STORED_CELLS_PER_SIDE, width))
+    size = (min(max_side, height), min(max_side, width))
     cells_hw = adaptive_avg_pool2d(heat_HW.double()[None], size)[0]
     return (cells_hw / cells_hw.abs().max().clamp_min(1e-300)).half().float()
 

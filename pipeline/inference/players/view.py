@@ -18,6 +18,8 @@ class Donor(NamedTuple):
 
     image_CHW: Tensor
     label: int | None
+    shard: str = ""
+    key: str = ""
 
 
 @serve_old_members
@@ -30,7 +32,7 @@ class View:
         preprocessing: The settings by which the image was resized, cropped and normalised.
         sample: The sample that the image comes from, or None if it is not part of a dataset.
         blank: True if this is a placeholder that only serves to check the settings.
-        donors: The images from which the masking `donors` may choose, or None if it is not used.
+        donors: The images from which the masking `donors` or a mosaic may choose, if one is used.
     """
 
     image_CHW: Tensor

@@ -13,6 +13,8 @@ from ...errors import UsageError
 from .override_values import split_at_commas
 from .yaml_files import CONF_DIR, METRIC_LIST_KEY, SEARCH_PATH_PREFIX
 
+RECOMMENDED_METRICS = ("mosaic", "imputed")
+"""The presets for which `recommended` stands. They read only the order of a heatmap's values."""
 _LIST = re.compile(r"\+*metrics=")
 
 
@@ -107,6 +109,9 @@ def _read_entries(overrides: Sequence[str]) -> dict[str, _Entry]:
     lists = list(filter(_LIST.match, overrides))
     text = lists[-1].partition("=")[2].strip(" '\"") if lists else ""
     words = [word.strip("'\"") for word in split_at_commas(re.sub(r"^\[|\]$", "", text))]
+    words = [
+        x for word in words for x in (RECOMMENDED_METRICS if word == "recommended" else [word])
+    ]
     entries: dict[str, _Entry] = {}
     for word in filter(None, words):
         match = re.fullmatch(r"([^=:/]+)=(.+)", word)
@@ -130,5 +135,12 @@ def _check_preset(name: str) -> None:
             f"metrics: There is no metric {name}. For insertion and deletion, use regions (over "
             "patches) or rise (over pixels)."
         )
+    if name == "recommended":
+        raise UsageError(
+            f"metrics: recommended stands for {' and '.join(RECOMMENDED_METRICS)}. Rename these "
+            "one by one."
+        )
     if name not in presets:
-        raise UsageError(f"metrics: There is no metric {name}. {suggest_names(name, presets)}")
+        raise UsageError(
+            f"metrics: There is no metric {name}. {suggest_names(name, [*presets, 'recommended'])}"
+        )

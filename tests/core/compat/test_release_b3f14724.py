@@ -48,6 +48,7 @@ def read_curves(out="curves"):
 
 def drop_new_columns(rows):
     empty = dict.fromkeys(("stride", "correct", "counts", "smoothed"))
+    empty |= dict.fromkeys(f"mosaic_{name}" for name in ("cell", "shards", "keys", "heat"))
     return [empty | {name: row[name] for name in row.keys() - NEW_COLUMNS} for row in rows]
 
 

@@ -1,4 +1,4 @@
-"""Draw the images of a dataset from which the masking `donors` fills the other images."""
+"""Draw the images of a dataset that fill hidden pixels, or stand beside others in a mosaic."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from PIL import Image
 
+from ....attribution.metrics.protocol import MetricTraits
 from ....core.components import compute_fingerprint
 from ....core.system.name_hashes import hash_name
 from ....data import Sample, SampleRef
@@ -65,7 +66,7 @@ class DonorPool:
                 sample = whole.read(ref)
                 if classes.model_indices is not None:
                     sample = remap_sample_label(sample, classes.model_indices)
-                donor = Donor(preprocess_sample(model, sample), sample.label)
+                donor = Donor(preprocess_sample(model, sample), sample.label, ref.shard, ref.key)
                 picture_HW = read_picture(sample, self._channels)
                 self._members.append(_Member(donor, sample.content, subject, picture_HW))
         self._thumbnails_mP = [_make_thumbnail(member.picture_HW) for member in self._members]
@@ -106,17 +107,21 @@ class DonorPool:
 
 
 def build_donor_pool(
-    maskings: Iterable[Any], model: Model, data: Shards, classes: ClassMatch
+    components: Iterable[Any], model: Model, data: Shards, classes: ClassMatch
 ) -> DonorPool | None:
-    """Draw the donors of a dataset if one of the maskings needs them."""
-    needs_donors = any(isinstance(masking, Donors) for masking in maskings)
-    return DonorPool(model, data, classes) if needs_donors else None
+    """Draw the donors of a dataset if one of some maskings and metrics needs them."""
+    return DonorPool(model, data, classes) if any(map(_needs_donors, components)) else None
 
 
-def describe_donors(pool: DonorPool | None, *maskings: Any) -> dict[str, str]:
-    """Return the entry that some maskings add to a fingerprint. It is empty without donors."""
-    uses_donors = any(isinstance(masking, Donors) for masking in maskings)
-    return {"donors": pool.fingerprint} if pool and uses_donors else {}
+def describe_donors(pool: DonorPool | None, *components: Any) -> dict[str, str]:
+    """Return the entry that maskings and metrics add to a fingerprint, if they need donors."""
+    return {"donors": pool.fingerprint} if pool and any(map(_needs_donors, components)) else {}
+
+
+def _needs_donors(component: Any) -> bool:
+    traits = MetricTraits(component)
+    maskings = [component, traits.masking, traits.insertion_masking, traits.deletion_masking]
+    return traits.explains_other_images or any(isinstance(x, Donors) for x in maskings)
 
 
 def draw_balanced_refs(data: Shards, purpose: str) -> Iterator[SampleRef]:

@@ -1,0 +1,156 @@
+"""The mosaic, which tests whether an explanation finds the one image of four that shows its target.
+
+The idea is that of the grid pointing game (Boehle et al., CVPR 2021) and of Focus (Arias-Duart et
+al., 2022). Both take the cell's share of the positive values, which sharpening a map increases. The
+default here takes its share of the top pixels instead, which depends only on their order.
+"""
+
+from collections.abc import Generator, Sequence
+from dataclasses import dataclass
+from typing import Any, ClassVar, Literal, NamedTuple
+
+import torch
+from torch import Tensor
+from torch.nn.functional import adaptive_avg_pool2d
+
+from ...core.components.limits import at_least, setting, up_to
+from ...errors import UsageError
+from ...inference.game import Game, Objective, Query, VariantGameQuery
+from ...inference.game.definition import create_sample_rng
+from ...inference.masking.zero import Zero
+from ...inference.players import downsample_heatmap, encode_heatmap
+from ...inference.players.view import Donor
+from ..methods import Attribution
+from .localisation import compute_energy, compute_top_share
+from .measures import UNIT_RANGE, BaseMetric, Measure, Measures
+from .protocol import MetricTask
+from .replay_cache import compute_once
+
+N_CELLS = 4
+RANDOM_STREAM = 2021
+"""It keeps the choice of the cell independent of the random numbers of a method with that seed."""
+PICTURE_CELLS_PER_SIDE = 28
+"""Rows store the mosaic's heatmap at this size, only for the report's pictures."""
+
+
+class _Layout(NamedTuple):
+    """The image's cell, counted row by row, and the images of the other cells in that order."""
+
+    cell: int
+    partners: Sequence[Donor]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Mosaic(BaseMetric, place="judge"):
+    """Explain a 2 x 2 mosaic for the image's target, and score the share in the image's cell.
+
+    The other cells hold images of the data set for which the model does not predict the target.
+    They and the cell depend only on the data set, the model, the target, `seed` and the image.
+    """
+
+    component_id: ClassVar[str] = "pipeline.judges.mosaic.Mosaic"
+
+    # mosaic: the cell's share of the top pixels | mosaic_energy: its share of the positive values
+    measure: Literal["mosaic", "mosaic_energy"] = "mosaic"
+    top: float = setting(0.1, up_to(0.25))  # For mosaic: the fraction of the pixels that count.
+    seed: int = setting(0, at_least(0))  # Chooses the cell and the three other images.
+
+    measures: ClassVar[Measures] = {
+        "mosaic": Measure(value_range=UNIT_RANGE),
+        "mosaic_energy": Measure(value_range=UNIT_RANGE),
+    }
+    has_curve: ClassVar[bool] = False
+    explains_again: ClassVar[int] = 1
+    explains_other_images: ClassVar[bool] = True
+
+    @property
+    def reads_magnitudes(self) -> bool:
+        """Whether the metric depends on the heatmap's values, and not only on their ranking."""
+        return self.measure == "mosaic_energy"
+
+    def forwards(self, n_players: int) -> int:
+        """Return 2 passes, for the whole and the hidden mosaic. All methods share the partners."""
+        return 2
+
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
+        """Return the share as `value`, with the mosaic's images and heatmap for the report.
+
+        Raises:
+            UsageError: If the model has no classes, or the image is not part of a data set.
+            ValueError: If the data set has fewer than three partners for the image.
+        """
+        if game.ends.is_scalar:
+            raise UsageError(
+                "metrics: The mosaic needs images in which the model does not find the explained "
+                "class, but this model has a scalar output. Choose another metric."
+            )
+        if game.view is not None and game.view.blank:
+            return {"measure": self.measure, "value": 0.0}
+        if game.view is None or game.view.donors is None or attribution.explain_image is None:
+            raise UsageError(
+                "metrics: The mosaic explains the image again beside other images of its data "
+                "set. Use it with a method in `pixel-quorum run` or compare_methods."
+            )
+        layouts = compute_once(game.view, (Mosaic, self.seed), dict[int, _Layout])
+        if game.target not in layouts:
+            layouts[game.target] = yield from self._choose_layout(game, game.view.donors)
+        cell, partners = layouts[game.target]
+        images = [partner.image_CHW for partner in partners]
+        images.insert(cell, game.view.image_CHW)
+        heatmap_HW = yield from attribution.explain_image(compose_mosaic(images), objective)
+
+        inside_HW = torch.zeros(heatmap_HW.shape, dtype=torch.bool)
+        inside_HW[locate_cell(cell, heatmap_HW.shape)] = True
+        if self.reads_magnitudes:
+            value = compute_energy(heatmap_HW, inside_HW)
+        else:
+            value = compute_top_share(heatmap_HW, inside_HW, self.top)
+        return {
+            "measure": self.measure,
+            "value": value,
+            "mosaic_cell": cell,
+            "mosaic_shards": [partner.shard for partner in partners],
+            "mosaic_keys": [partner.key for partner in partners],
+            "mosaic_heat": encode_heatmap(downsample_heatmap(heatmap_HW, PICTURE_CELLS_PER_SIDE)),
+        }
+
+    def _choose_layout(self, game: Game, donors: Sequence[Donor]) -> Generator[Query, Any, _Layout]:
+        """Draw a cell, and the first three donors in a random order that lack the target."""
+        rng = create_sample_rng(self.seed, game.key, RANDOM_STREAM)
+        cell, partners = int(rng.integers(N_CELLS)), []
+        for donor in map(donors.__getitem__, rng.permutation(len(donors)).tolist()):
+            if not (yield _ask_whether_target_is_found(donor.image_CHW)):
+                partners.append(donor)
+            if len(partners) == N_CELLS - 1:
+                return _Layout(cell, partners)
+        raise ValueError(
+            "The mosaic has no partners. It needs three other images in which the model does not "
+            f"find the explained class, but only {len(partners)} of the {len(donors)} sampled "
+            "images qualify. Add images of other classes, or choose another metric."
+        )
+
+
+def locate_cell(cell: int, size: Sequence[int]) -> tuple[slice, slice]:
+    """Return the rows and the columns of a cell. The later cells take the pixel of an odd side."""
+    rows, columns = (
+        slice(side // 2, side) if is_second else slice(0, side // 2)
+        for side, is_second in zip(size, divmod(cell, 2), strict=True)
+    )
+    return rows, columns
+
+
+def compose_mosaic(images: Sequence[Tensor]) -> Tensor:
+    """Shrink four images (C, H, W) by averaging their pixels, and lay them out at that size."""
+    mosaic_CHW = torch.empty_like(images[0])
+    for cell, image_CHW in enumerate(images):
+        cell_Chw = mosaic_CHW[:, *locate_cell(cell, mosaic_CHW.shape[1:])]
+        cell_Chw.copy_(adaptive_avg_pool2d(image_CHW, cell_Chw.shape[1:]))
+    return mosaic_CHW
+
+
+def _ask_whether_target_is_found(image_CHW: Tensor) -> VariantGameQuery:
+    def read_prediction(game: Game) -> Generator[Query, Any, bool]:
+        yield from ()
+        return bool(game.ends.top1_C[1])
+
+    return VariantGameQuery(read_prediction, image=lambda view: image_CHW, masking=Zero())
