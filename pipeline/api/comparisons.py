@@ -119,7 +119,7 @@ def compare_methods(
             Hugging Face data set, or a loader. Labels are optional.
         methods: The names that the command takes, such as `["moxi_fast", "captum.DeepLift"]`,
             functions `(model, images, targets) -> heatmaps`, or instances of plugins. The keys of a
-            dictionary name them. `controls` adds four that never ask the model. The default is
+            dictionary name them. `controls` adds five that never ask the model. The default is
             MoXI, Grad-CAM and a random order.
         metrics: Names such as `["regions", "pointing"]`, functions or metrics of Quantus, as a list
             or a dictionary. The default is insertion and deletion over patches.

@@ -646,7 +646,9 @@ class CurvesWork(Explainer, Work):
         method = self.methods[method_name]
         metric_forwards = self.metric.forwards(self.n_players)
         if self._metric_repeats:  # The repeated explanations serve all objectives at once.
-            return metric_forwards + self._metric_repeats * method.most_forwards(self.n_players)
+            return metric_forwards + self._metric_repeats * count_usual_forwards(
+                method, self.n_players
+            )
         return len(MetricTraits(self.metric).select_objectives(method)) * metric_forwards
 
     @property

@@ -60,7 +60,7 @@ def test_controls_fold_into_one_row_of_every_output(tmp_path, monkeypatch, capsy
     terminal, result = capsys.readouterr().out, load_comparison("run")
     assert "Add `controls`" not in terminal
     ours, *controls = result.table.to_pylist()
-    assert [row["is_control"] for row in controls] == [True] * 4
+    assert [row["is_control"] for row in controls] == [True] * 5
     assert (ours["colour/beats_controls"], ours["roughness/beats_controls"]) == (True, False)
     assert ours["roughness/best_control"] == "almost_flat"
     files = [Path("run", name).read_text() for name in ("tables/results.tex", "report/index.html")]

@@ -21,6 +21,7 @@ LATEX_ESCAPES = {
     "|": r"\textbar{}",
     "±": r"$\pm$",
     "†": r"$^\dagger$",
+    "‡": r"$^\ddagger$",
     "↓": r"$\downarrow$",
     "↑": r"$\uparrow$",
     **{character: f"\\{character}" for character in "&%$#_{}"},

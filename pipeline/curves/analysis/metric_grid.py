@@ -106,6 +106,11 @@ class GridColumn:
         return self.settings.metric if self.settings else StoredMetric(names=[self.metric])
 
     @property
+    def summaries(self) -> list[Summary]:
+        """The summary of each cell."""
+        return [cell.summary for cell in self.cells.values()]
+
+    @property
     def declaration(self) -> Measure:
         """What the metric declares about the displayed quantity."""
         return self.stored_metric.find_measure(self.measure)

@@ -6,9 +6,11 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from ...analysis.statistics.directions import read_metric_directions
-from ...attribution.methods.base import Method
+from ...attribution.methods.base import Method, MethodTraits
+from ...attribution.methods.gain_map import has_gains
 from ...attribution.metrics.direction import Directions, is_most_important_first
 from ...attribution.metrics.estimated import Estimated, apply_curve_points
+from ...attribution.metrics.full_heatmaps import has_pooled_heatmap
 from ...attribution.metrics.function import FunctionMetric
 from ...attribution.metrics.measures import Measure, Measures, find_measure, get_own_measures
 from ...attribution.metrics.pixel_steps import PixelSteps
@@ -53,6 +55,7 @@ class StoredMetric:
     smooths_heatmaps: bool = False
     reads_magnitudes: bool = False
     reads_peak: bool = False
+    ranks_pixels: bool = False
     own_measures: Measures = field(default_factory=dict)
 
     def find_measure(self, name: str) -> Measure:
@@ -66,7 +69,7 @@ class StoredMetric:
     def follows_order(self, measure: str | None, objective: str) -> bool:
         """Check whether its curve, if any, takes one player per step, the most important first."""
         is_forward = is_most_important_first(measure or "", objective, self.directions)
-        return is_forward and not self.has_class(PixelSteps)
+        return is_forward and not (self.has_class(PixelSteps) or self.ranks_pixels)
 
     @property
     def name(self) -> str | None:
@@ -103,6 +106,19 @@ class RowSettings:
         with suppress(UsageError, AttributeError):
             return build_component(self.method_settings, allowed=self.plugins)
         return None
+
+    @property
+    def reads_magnitudes(self) -> bool:
+        """Whether sharpening the method's map changes the values, if only by its patches' means."""
+        reads_means = self.metric.is_over_players and not self.metric.ranks_pixels
+        is_rival = has_pooled_heatmap(self.method) and not MethodTraits(self.method).is_control
+        return self.metric.reads_magnitudes or (reads_means and is_rival)
+
+    @property
+    def has_drawn_magnitudes(self) -> bool:
+        """Whether the metric reads magnitudes that we have drawn from the order of a search."""
+        is_search = has_gains(self.method) or MethodTraits(self.method).searches
+        return self.metric.reads_magnitudes and is_search
 
     def name_outdated_rules(self, fingerprint: str) -> str:
         """Name the rules that the rows follow, if today's rules would give other values."""
@@ -163,9 +179,12 @@ def _read_metric(
         computation = describe_component(component)
     is_function = isinstance(component, FunctionMetric)
     own_measures = {name: read_options(Measure, x) for name, x in stored.measures.items()}
-    with suppress(UsageError):  # This process may not be allowed to load a function.
-        own_measures = own_measures if component is None else get_own_measures(component)
     declared, traits = MetricTraits(component), stored.metric_traits
+    reads_magnitudes = traits.get("reads_magnitudes", is_function)
+    with suppress(UsageError, OSError):  # This process may not be able to load a function.
+        if component is not None:
+            own_measures = get_own_measures(component)
+            reads_magnitudes = declared.depends_on_magnitudes
     is_estimate = isinstance(component, Estimated) or (
         component is None and package in PROJECT_PACKAGES
     )
@@ -180,8 +199,9 @@ def _read_metric(
         has_curve=traits.get("has_curve", declared.has_curve),
         is_over_players=traits.get("is_over_players", declared.is_over_players),
         smooths_heatmaps=traits.get("smooths_heatmaps", False),
-        reads_magnitudes=traits.get("reads_magnitudes", declared.depends_on_magnitudes),
+        reads_magnitudes=reads_magnitudes,
         reads_peak=declared.reads_peak,
+        ranks_pixels=declared.ranks_pixels,
         own_measures=own_measures,
     )
 

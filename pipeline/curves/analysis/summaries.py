@@ -161,8 +161,10 @@ class GroupSummarizer:
         summary["accuracy"] = _average(correct_n[correct_n >= 0])
         summary |= self._extra_columns[group]
         players = "patches" if str(key["players"]).startswith("grid") else "regions"
-        is_over_players = self._rows.settings[key["fingerprint"]].metric.is_over_players
-        summary["scored_over"] = players if is_over_players else None
+        settings = self._rows.settings[key["fingerprint"]]
+        summary["scored_over"] = players if settings.metric.is_over_players else None
+        summary["reads_magnitudes"] = settings.reads_magnitudes
+        summary["has_drawn_magnitudes"] = settings.has_drawn_magnitudes
         return self._attach_curves(summary, name, (group,))
 
     def _has_highest_columns(self, groups: Groups) -> bool:

@@ -14,6 +14,7 @@ from ..analysis.cells import Cell, MethodPair, Ranking
 from ..analysis.curve_sums import AUC_NAMES
 from ..analysis.model_differences import ModelComparison
 from ..analysis.summaries import Summary
+from .magnitudes import describe_magnitudes, mark_magnitudes
 
 TEXT_WIDTH = 100
 N_LABEL_COLUMNS = 2
@@ -98,7 +99,13 @@ def _build_cell_table(aggregate: CurvesAggregate) -> Table:
         for name, conflict in ranking.conflicts.items():
             note = conflict.describe(aggregate.styles.format_title)
             caption += f" In {name}, {ranking.objective}: {note}"
-    headings = ["method", "curve", *(cell.name for cell in cells)]
+    headings, summaries = ["method", "curve"], []
+    for cell in cells:
+        own = {key["fingerprint"] for key in cell.scored_rows.keys}
+        own_summaries = [x.summary for x in aggregate.groups if x.summary["fingerprint"] in own]
+        headings.append(cell.name + mark_magnitudes(own_summaries))
+        summaries += own_summaries
+    caption = f"{caption} {describe_magnitudes(aggregate, summaries)}".strip()
     return Table(headings, rows, caption, records=records, bold_cells=bold_cells)
 
 

@@ -70,6 +70,9 @@ def has_own_name(column: GridColumn) -> bool:
 def _name_column(column: GridColumn) -> str:
     prefix = "estimated " if column.stored_metric.curve_points else ""
     unit = "pixels" if column.stored_metric.has_class(PixelSteps) else column.over
+    if column.stored_metric.ranks_pixels:
+        is_imputed = str(column.labels.curve_masking).startswith("linear_imputation")
+        unit = f"imputed {unit}" if is_imputed else f"{unit} by rank"
     name = column.metric
     if column.measure in column.stored_metric.own_measures:
         name = column.declaration.title or name

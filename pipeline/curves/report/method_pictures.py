@@ -1,5 +1,6 @@
 """Draw a few images by methods, so that a reader sees what the table's numbers stand for."""
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -13,7 +14,7 @@ from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...analysis.report.image_rows import IMAGE_COLUMNS
 from ...analysis.statistics.stored_rows import StoredRows
 from ...inference.players import compute_rank_scores, decode_heatmap, upsample_heatmap
-from ..analysis.metric_grid import MetricGrid
+from ..analysis.metric_grid import GridCell, MetricGrid
 from ..stored_gains import find_gain_map
 from .image_figure import read_segmented_image
 
@@ -34,10 +35,30 @@ class PictureLine(NamedTuple):
 def draw_images_by_methods(
     stored_rows: StoredRows, grid: MetricGrid, gallery: Gallery, limit: int
 ) -> list[PictureLine]:
-    """Draw images at equal distances in the dataset, so that no result decides which are shown."""
+    """Draw a few images with the explanation of each method."""
+    cells = [method.cells for method in grid.listed_methods]
+    lines = []
+    for rows in select_example_rows(stored_rows, cells, limit):
+        first = next(filter(None, rows))
+        if segmented := read_segmented_image(gallery, first):
+            target = gallery.get_image_reader(first).format_row_classes(first).get("target", "")
+            pictures = [_draw_explanation(gallery, row) if row else None for row in rows]
+            lines.append(
+                PictureLine(first["key"], target, encode_rgb_image(segmented[0]), pictures)
+            )
+    return lines
+
+
+def select_example_rows(
+    stored_rows: StoredRows, cells_by_method: Sequence[Sequence[GridCell]], limit: int
+) -> list[list[GalleryRow | None]]:
+    """Return a successful row of each method, if it has one, for each of a few images.
+
+    The images lie at equal distances in the dataset, so that no result decides which are shown.
+    """
     row_ids = [
         [(cell.summary["fingerprint"], cell.summary["objective"]) for cell in cells if cell.n]
-        for cells in (method.cells for method in grid.listed_methods)
+        for cells in cells_by_method
     ]
     fingerprints = pa.array({fingerprint for ids in row_ids for fingerprint, _ in ids}, pa.string())
     is_own_N = np.asarray(pc.is_in(stored_rows.rows["fingerprint"], fingerprints))
@@ -50,15 +71,11 @@ def draw_images_by_methods(
         for row in stored_rows.read_full_rows(images).to_pylist()
         if row["status"] == "ok"
     }
-    lines = []
-    for image in images:
-        shown = [next(filter(None, (rows.get((*image, *i)) for i in ids)), None) for ids in row_ids]
-        first = next(filter(None, shown), None)
-        if first and (segmented := read_segmented_image(gallery, first)):
-            target = gallery.get_image_reader(first).format_row_classes(first).get("target", "")
-            pictures = [_draw_explanation(gallery, row) if row else None for row in shown]
-            lines.append(PictureLine(image[-1], target, encode_rgb_image(segmented[0]), pictures))
-    return lines
+    lines = [
+        [next(filter(None, (rows.get((*image, *i)) for i in ids)), None) for ids in row_ids]
+        for image in images
+    ]
+    return list(filter(any, lines))
 
 
 def _draw_explanation(gallery: Gallery, row: GalleryRow) -> str | None:
@@ -76,6 +93,10 @@ def draw_heatmap(row: GalleryRow, reader: RunImageReader) -> np.ndarray:
         heat_HW = compute_rank_scores(row["order"], row["n_players"])[regions_HW]
     else:
         heat_HW = upsample_heatmap(decode_heatmap(row["heat"]), regions_HW.shape).numpy()
+    return figures.tint_image(reader.pixels_HWC, scale_for_display(heat_HW))
+
+
+def scale_for_display(heat_HW: np.ndarray) -> np.ndarray:
+    """Map a heatmap to the range from 0 to 1, without its most extreme values."""
     low, high = np.percentile(heat_HW, CLIPPED_PERCENTILES)
-    share_HW = ((heat_HW - low) / ((high - low) or 1)).clip(0, 1)
-    return figures.tint_image(reader.pixels_HWC, share_HW)
+    return ((heat_HW - low) / ((high - low) or 1)).clip(0, 1)

@@ -19,6 +19,7 @@ from .column_titles import (
     has_own_name,
     read_presets,
 )
+from .magnitudes import mark_magnitudes
 
 FILLS = {
     "zero": "set to 0 after the normalisation",
@@ -26,6 +27,7 @@ FILLS = {
     "mean": "set to the image's mean colour",
     "blur": "blurred with a Gaussian of 11 pixels and a deviation of 5",
     "rise_blur": "blurred as in the code of RISE",
+    "linear_imputation": "interpolated from the visible pixels, with noise, as in ROAD",
     "token_drop": "removed from the sequence of tokens",
 }
 QUANTITIES = {
@@ -36,6 +38,7 @@ QUANTITIES = {
     "accuracy": "the accuracy against the label",
     "output": "the model's output",
 }
+RANKED_PLAYERS = " A heatmap ordered them by the mean rank of their pixels."
 SEPARATELY_STATED = ("_target_", "masking", "tolerance")
 
 
@@ -65,6 +68,11 @@ def describe_metrics(grid: MetricGrid) -> list[str]:
             columns_by_metric.setdefault((column.metric, column.labels.judge), []).append(column)
     sentences = list(map(_describe_metric, columns_by_metric.values()))
     sentences += [text for column in grid.columns for text in _describe_masks(column)]
+    if marked := [x.metric for x in grid.columns if mark_magnitudes(x.summaries)]:
+        sentences.append(
+            f"The values of {join_words(list(dict.fromkeys(marked)))} depend on a heatmap's "
+            "magnitudes, and not only on the order of its pixels."
+        )
     return list(dict.fromkeys(sentences))
 
 
@@ -124,7 +132,7 @@ def _describe_curve(columns: Sequence[GridColumn], settings: _StatedSettings) ->
     return (
         f"For {subject} over {first.over or 'pixels'}, we took {steps}, the "
         f"{settings.first} important first, and measured {result}."
-    )
+    ) + RANKED_PLAYERS * first.stored_metric.ranks_pixels
 
 
 def _describe_fills(columns: Sequence[GridColumn]) -> str:

@@ -24,6 +24,7 @@ from ..analysis.best_method import BestMethod
 from ..analysis.metric_grid import GridCell, GridMethod, MetricGrid
 from .cells import TEXT_WIDTH, format_wide_table, wrap_text
 from .column_titles import build_column_titles
+from .magnitudes import describe_magnitudes, mark_magnitudes
 
 TEXT_MARKS = {"best": "*", "tie": "~", None: ""}
 OPTIMISED_MARK = "†"
@@ -120,6 +121,7 @@ class MetricTable:
                 values = {"low": cell.low, "high": cell.high, "n": cell.n, "mark": cell.mark}
                 values |= {"optimised": cell.is_optimised, "reason": cell.reason}
                 values["more_is_better"] = column.sign > 0 if column.sign else None
+                values["reads_magnitudes"] = bool(mark_magnitudes(column.summaries))
                 if self.grid.controls:
                     best = self.grid.find_best_control(index)
                     values["beats_controls"] = cell.beats_controls
@@ -208,7 +210,8 @@ class MetricTable:
             for number, cell in enumerate(cells):
                 marked[cell.mark].add((number, len(columns)))
             texts = self._format_column(index, intervals, is_text=is_text)
-            columns.append((self.titles[index] + ARROWS[column.sign], texts))
+            heading = self.titles[index] + ARROWS[column.sign] + mark_magnitudes(column.summaries)
+            columns.append((heading, texts))
             published = [cell.summary.get("published_auc_probability", math.nan) for cell in cells]
             if column.objective and not all(map(math.isnan, published)):
                 texts = [format_number(value, ".4f") for value in published]
@@ -273,6 +276,8 @@ class MetricTable:
             yield "* is the best." if is_text else "The best is bold."
         if any(cell.is_optimised for cell in cells):
             yield f"{OPTIMISED_MARK} marks a curve that the method's search has optimised."
+        if note := describe_magnitudes(self.aggregate, (cell.summary for cell in cells)):
+            yield note
         names_by_rules: dict[str, list[str]] = {}
         for method in self.grid.methods:
             for rules in {cell.outdated_rules for cell in method.cells if cell.outdated_rules}:

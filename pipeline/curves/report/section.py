@@ -4,7 +4,7 @@ The section has the table of methods by metrics, the curves, the interactions, a
 """
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import compress
 from pathlib import Path
@@ -30,6 +30,7 @@ from ..analysis.summaries import GroupSummary, Summary
 from .gallery_tiles import OrderGallery, build_tiles
 from .interactions import build_interaction_views, list_example_images
 from .method_pictures import PictureLine, draw_images_by_methods
+from .mosaic_pictures import draw_mosaics_by_methods
 from .pair_links import LINKS_LEGEND
 from .pairs import PairView, build_pair_views
 from .protocol import describe_protocol
@@ -67,15 +68,21 @@ def build_section(
     examples = list_example_images(aggregate) if n_gallery_images else []
     first_images = stored_rows.get_first_images(n_gallery_images)
     images = list(dict.fromkeys([*first_images, *examples, *linked_images]))
-    gallery_rows = _drop_repeated_orders(stored_rows.read_full_rows(images).drop_columns(["heat"]))
+    gallery_rows = _drop_repeated_orders(
+        stored_rows.read_full_rows(images).drop_columns(["heat", "mosaic_heat"])
+    )
     gallery = OrderGallery(run, aggregate.names, options.plugins)
     pair_views = build_pair_views(aggregate, gallery if n_gallery_images else None)
-    pictures = [
-        draw_images_by_methods(
-            stored_rows, grid, gallery, n_gallery_images if number < MAX_PICTURED_GRIDS else 0
-        )
-        for number, grid in enumerate(aggregate.metric_grids)
-    ]
+    pictures = {
+        kind: [
+            draw(stored_rows, grid, gallery, n_gallery_images * (number < MAX_PICTURED_GRIDS))
+            for number, grid in enumerate(aggregate.metric_grids)
+        ]
+        for kind, draw in {
+            "images": draw_images_by_methods,
+            "mosaics": draw_mosaics_by_methods,
+        }.items()
+    }
     return Section(
         html=_render_html(views, options, n_images, gallery, pair_views, pictures),
         models=list(dict.fromkeys(group.name.model for group in aggregate.groups)),
@@ -156,7 +163,7 @@ def _render_html(
     n_images: int,
     gallery: Gallery,
     pair_views: Sequence[PairView],
-    picture_lines: Sequence[Sequence[PictureLine]],
+    picture_lines: Mapping[str, Sequence[Sequence[PictureLine]]],
 ) -> Markup:
     """Fill the template section.html."""
     aggregate, without_curve = views.aggregate, views.aggregate.curveless_fingerprints

@@ -24,6 +24,7 @@ from ..analysis.edits import format_edits
 from ..analysis.metric_grid import GridCell
 from ..analysis.summaries import Summary
 from .cells import format_sweep, name_measure
+from .magnitudes import MAGNITUDES_MARK, describe_magnitudes, mark_magnitudes
 from .metric_table import ARROWS, PARTIAL_MEANS_NOTE, MetricTable
 from .views import ResultViews
 
@@ -80,6 +81,11 @@ def format_terminal_text(views: ResultViews, tables: Mapping[str, Table]) -> str
     paragraphs = list_leading_tables(views.metric_tables.values())
     paragraphs += format_sweep(views.sweeps.values())
     paragraphs += [table.to_text() for table in tables.values()]
+    marked = [group.summary for group in aggregate.groups if group.summary["reads_magnitudes"]]
+    if measures := dict.fromkeys(map(name_measure, marked)):
+        paragraphs.append(
+            f"{MAGNITUDES_MARK} {'; '.join(measures)}. {describe_magnitudes(aggregate, marked)}"
+        )
     if aggregate.edits:
         paragraphs.append(format_edits(aggregate.edits))
     if aggregate.verdicts:
@@ -197,6 +203,7 @@ def _build_paper_layout(views: ResultViews, measure: str) -> Table:
             bold_cells |= {(row, len(columns)) for row, x in enumerate(cells) if x.mark == "best"}
         arrow = ARROWS[sum({aggregate.get_sign(summary) for summary in summaries if summary})]
         heading = " ".join(filter(None, [objective, AUC_NAMES.get(measure, measure)])) + arrow
+        heading += mark_magnitudes(summaries)
         columns.append((heading, [_format_optional_interval(x, "value") for x in summaries]))
         if objective and _has_published_auc(summaries):
             columns.append(
@@ -254,6 +261,7 @@ def _format_caption(views: ResultViews, cells: Sequence[GridCell], marking: str)
         f"{100 * views.aggregate.confidence:g}% confidence intervals "
         f"({', '.join(labels)}).",
         marking,
+        describe_magnitudes(views.aggregate, summaries),
         "Only a method that beats all controls can be bold." * any(x.is_weak for x in cells),
         "The forward passes are those of all orders of a method together, without its curves.",
         PARTIAL_MEANS_NOTE * any(cell.n_failed for cell in cells),

@@ -10,7 +10,7 @@ from .cells import format_sweep, format_wide_table
 from .metric_table import build_metric_tables, suggest_controls
 from .views import ResultViews
 
-ASCII_SIGNS = {"↑": "^", "↓": "v", "†": "!", "±": "+"}
+ASCII_SIGNS = {"↑": "^", "↓": "v", "†": "!", "‡": "#", "±": "+"}
 
 
 def format_main_tables(aggregate: TableAggregate) -> str:

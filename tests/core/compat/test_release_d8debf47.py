@@ -33,6 +33,7 @@ WHOLE_JOIN = (*TIMM_NETWORK, "methods=[saliency,random_0]", "metrics=[regions,sp
 COMMANDS = {
     "table": (
         *(*OWN_NETWORK, "methods=[moxi_fast,mine.py:ours,controls]", "curve_maskings=[blur]"),
+        "~methods.sobel_edges",  # The release did not have this control.
         "metrics=[regions,pointing,energy]",
     ),
     "estimates": (*TIMM_NETWORK, "methods=[moxi_fast,saliency,random_0]", "curve_points=4"),

@@ -35,6 +35,7 @@ TIMM_NETWORK = (
 COMMANDS = {
     "table": (
         *(*TIMM_NETWORK, "methods=[moxi_fast,saliency,controls]", "curve_maskings=[blur]"),
+        "~methods.sobel_edges",  # The release did not have this control.
         *("metrics=[regions,pointing,strict=pointing,mask_energy]", "metrics.strict.tolerance=0"),
         "masks.folder=masks",
     ),

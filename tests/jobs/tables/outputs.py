@@ -19,7 +19,7 @@ METHOD_PATTERN = re.compile(
     r"(?i)\b(?:(?P<saliency>saliency)|(?P<input_x_gradient>input.x.gradient)|(?P<random_0>random)"
     r"|(?P<moxi_insertion>moxi)|(?P<narrow_center>narrow_center|centre)|(?P<steady>steady)"
     r"|(?P<pixel_noise>pixel_noise|noise)|(?P<almost_flat>almost_flat|flat)|(?P<sharp>sharp)"
-    r"|(?P<contrast>contrast)|(?P<fragile>fragile))"
+    r"|(?P<contrast>contrast)|(?P<fragile>fragile)|(?P<sobel_edges>sobel_edges|edges))"
 )
 MEAN_PATTERN = re.compile(r"\(?(-?\d+\.\d+(?:e[-+]\d+)?)")
 COST_HEADING = re.compile(r"forward|passes|batch|images")

@@ -98,7 +98,7 @@ def parse_latex(text: str) -> TextTable:
         for command, sign in {"uparrow": "↑", "downarrow": "↓", "pm": "±"}.items():
             cell = cell.replace(f"$\\{command}$", sign)
         cell = re.sub(r"\\textbf\{(.*)\}", rf"\1{BOLD}", cell)
-        return re.sub(r"\\underline|\$\^\\dagger\$|[\\{}]", "", cell).strip()
+        return re.sub(r"\\underline|\$\^\\d?dagger\$|[\\{}]", "", cell).strip()
 
     def split(block: str) -> list[list[str]]:
         lines = [line[:-2] for line in block.splitlines() if line.endswith(r"\\")]

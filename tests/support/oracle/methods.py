@@ -9,7 +9,7 @@ import torch
 
 from .images import Sample
 
-CONTROLS = ("random_0", "narrow_center", "pixel_noise", "almost_flat")
+CONTROLS = ("random_0", "narrow_center", "pixel_noise", "almost_flat", "sobel_edges")
 SEARCH = "moxi_insertion"
 
 
@@ -122,6 +122,11 @@ def compute_heatmap(method: Component, sample: Sample) -> np.ndarray:
         return sample.create_rng().random((side, side), np.float32)
     if method.source == "almost_flat":
         return np.arange(side**2).reshape(side, side) > 0
+    if method.source == "sobel_edges":
+        grey_HW = np.pad(sample.image_CHW.numpy().mean(0), 1, mode="edge")
+        across, down = grey_HW[:, 2:] - grey_HW[:, :-2], grey_HW[2:] - grey_HW[:-2]
+        across, down = (x[:-2] + 2 * x[1:-1] + x[2:] for x in (across, down.T))
+        return np.hypot(across, down.T)
     if method.source == "narrow_center":
         distance_H = ((torch.arange(side).double() + 0.5) / side - 0.5) / 0.1
         profile_H = (-(distance_H**2) / 2).exp().numpy()

@@ -55,7 +55,7 @@ class DonorPool:
         from ....analysis.copies.pictures import read_picture  # It imports OpenCV.
 
         self._channels = model.transform.channels
-        whole = replace(data, keys=None, limit=None, per_class=None, seed=None, slice=None)
+        whole = _remove_selection(data)
         if model.class_names and classes.model_indices is None:
             whole = whole.with_model_class_names(classes.names)
         refs = list(islice(draw_balanced_refs(whole, "donors"), POOL_SIZE))
@@ -122,6 +122,17 @@ def _needs_donors(component: Any) -> bool:
     traits = MetricTraits(component)
     maskings = [component, traits.masking, traits.insertion_masking, traits.deletion_masking]
     return traits.explains_other_images or any(isinstance(x, Donors) for x in maskings)
+
+
+def locate_donors(data: Shards) -> dict[tuple[str, str], SampleRef]:
+    """Return where the images that may be donors are stored, by their shards and keys."""
+    return {
+        (ref.shard, ref.key): ref for ref in draw_balanced_refs(_remove_selection(data), "donors")
+    }
+
+
+def _remove_selection(data: Shards) -> Shards:
+    return replace(data, keys=None, limit=None, per_class=None, seed=None, slice=None)
 
 
 def draw_balanced_refs(data: Shards, purpose: str) -> Iterator[SampleRef]:
