@@ -18,7 +18,7 @@ defaults:
 
 out: runs/${dataset.name}  # The run directory: a path or any fsspec URL, such as s3://bucket/run.
 target: prediction  # The class to explain: prediction | label | a class index or name
-metrics: {}  # The metrics of the table, as in 'metrics=[regions,pointing]' metrics.pointing.tolerance=0. --help-all lists their names under judge.
+metrics: {}  # The metrics of the table, as in 'metrics=[regions,pointing]' metrics.pointing.tolerance=0. recommended stands for mosaic and imputed. --help-all lists their names under judge.
 curve_points: null  # Estimate the mean AUCs from about so many points of each curve, such as 8. null scores whole curves.
 masks:  # Masks of the objects, for metrics such as mask_iou.
   member: null  # The extension of the mask in a sample, such as seg.png for <key>.seg.png.

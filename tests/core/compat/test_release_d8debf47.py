@@ -30,10 +30,11 @@ TIMM_NETWORK = (
     "model.preprocessing={input_size:[3,32,32],crop_pct:1.0}",
 )
 WHOLE_JOIN = (*TIMM_NETWORK, "methods=[saliency,random_0]", "metrics=[regions,sparseness]")
+CONTROLS = "random_0,narrow_center,pixel_noise,almost_flat"
+"""The preset `controls` of the release."""
 COMMANDS = {
     "table": (
-        *(*OWN_NETWORK, "methods=[moxi_fast,mine.py:ours,controls]", "curve_maskings=[blur]"),
-        "~methods.sobel_edges",  # The release did not have this control.
+        *(*OWN_NETWORK, f"methods=[moxi_fast,mine.py:ours,{CONTROLS}]", "curve_maskings=[blur]"),
         "metrics=[regions,pointing,energy]",
     ),
     "estimates": (*TIMM_NETWORK, "methods=[moxi_fast,saliency,random_0]", "curve_points=4"),

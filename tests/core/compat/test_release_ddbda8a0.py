@@ -32,10 +32,11 @@ TIMM_NETWORK = (
     "model.preprocessing={input_size:[3,32,32],crop_pct:1.0}",
 )
 """A run with a model from timm leaves a `finished.json`, unless it reads a folder of masks."""
+CONTROLS = "random_0,narrow_center,pixel_noise,almost_flat"
+"""The preset `controls` of the release."""
 COMMANDS = {
     "table": (
-        *(*TIMM_NETWORK, "methods=[moxi_fast,saliency,controls]", "curve_maskings=[blur]"),
-        "~methods.sobel_edges",  # The release did not have this control.
+        *(*TIMM_NETWORK, f"methods=[moxi_fast,saliency,{CONTROLS}]", "curve_maskings=[blur]"),
         *("metrics=[regions,pointing,strict=pointing,mask_energy]", "metrics.strict.tolerance=0"),
         "masks.folder=masks",
     ),
