@@ -140,8 +140,8 @@ def test_each_cell_of_a_sweep_has_the_means_and_marks_of_its_table(tmp_path):
     parts = [part for model in values for part in make_parts(values[model], model, model=model)]
     cells = [CellRecord({"model": x}, {name: x + name for name in values[x]}) for x in values]
     table = summarize(tmp_path, parts, cells=cells).tables["cells"]
-    assert [(table.rows[row][0], table.heads[column][0]) for row, column in table.bold_cells] == [
-        ("steady", "a")
+    assert [(table.rows[row][0], table.heads[column]) for row, column in table.bold_cells] == [
+        ("steady", "a‡")
     ]
     steady = next(record for record in table.records if record["method"] == "steady")
     assert (steady["value/a"], steady["n/a"]) == (pytest.approx(0.7833, abs=1e-3), 24)
