@@ -24,7 +24,9 @@ from pixel_quorum.runtime.config.schema import LABEL_CHECK_MODE
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
+    from pixel_quorum.analysis.report import MeanCurve
     from pixel_quorum.analysis.report.method_styles import MethodStyles
+    from pixel_quorum.core.storage import Storage
 
 N_GRID_IMAGES = 4
 """The number of images in a grid, unless the user names them."""
@@ -50,6 +52,7 @@ class FiguresConfig:
 def main(settings: dict[str, Any]) -> None:
     """Draw the requested quantities that the run has curves of, and print the path of each file."""
     from pixel_quorum.analysis.report import paper
+    from pixel_quorum.analysis.report.content import describe_estimates
     from pixel_quorum.analysis.report.method_styles import MethodStyles
     from pixel_quorum.analysis.statistics.label_fit import check_stored_labels
     from pixel_quorum.core.storage import Storage, open_rows
@@ -59,10 +62,10 @@ def main(settings: dict[str, Any]) -> None:
     check_choices("quantities", config.quantities, paper.Y_LABELS)
     check_choices("formats", config.formats, paper.METADATA_WITHOUT_DATE)
     run = Storage(config.out)
-    all_curves = paper.load_mean_curves(run)
+    all_curves = load_curves(run, config.plugins)
     subsets = sorted({curve.subset for curve in all_curves})
     if not all_curves:
-        print("The run has no mean curves, which need a metric with curves and no curve_points.")
+        print("The run has no mean curves, which need a metric with curves.")
     elif config.subset not in subsets:
         raise UsageError(
             f"subset={config.subset}: The run has no curves of this subset. Use one of "
@@ -86,12 +89,35 @@ def main(settings: dict[str, Any]) -> None:
                 print(path)
 
     save(paper.draw_paper_figures(curves, config.single, config.double, styles))
+    if note := describe_estimates(curves):
+        print(note)
     try:
         save(draw_grids(config, styles))
     except UsageError as error:  # Unlike the curves, the grids need the run's plugins.
         if config.keys:
             raise
         print(f"warning: The grids of images are left out. {error}", file=sys.stderr)
+
+
+def load_curves(run: "Storage", plugins: list[str]) -> "list[MeanCurve]":
+    """Read curves.parquet, and compute the estimated curves that an older file has left empty."""
+    import pyarrow.compute as pc
+    from pixel_quorum.analysis.report import paper
+    from pixel_quorum.attribution.metrics.direction import ESTIMATE_PREFIX
+    from pixel_quorum.core.storage import open_rows
+
+    points = paper.read_points(run)
+    is_older = "measure" in points.column_names and "is_estimate" not in points.column_names
+    if is_older and pc.any(pc.starts_with(points["measure"], ESTIMATE_PREFIX)).as_py():
+        from pixel_quorum.curves.analysis.aggregate import aggregate_curves
+        from pixel_quorum.curves.rows import CURVES
+        from pixel_quorum.curves.study import build_curves_table
+        from pixel_quorum.studies.base import AggregationOptions
+
+        rows = open_rows(run.out, CURVES, "current")
+        table = build_curves_table(aggregate_curves(rows, AggregationOptions(plugins=plugins)))
+        points = table.filter(pc.is_in(table["fingerprint"], points["fingerprint"].unique()))
+    return paper.parse_mean_curves(points)
 
 
 def draw_grids(config: FiguresConfig, styles: "MethodStyles") -> "Iterator[tuple[str, Figure]]":

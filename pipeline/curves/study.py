@@ -1,7 +1,7 @@
 """Aggregate the rows of the main evaluation. Other packages use this module through `STUDY`."""
 
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -9,8 +9,9 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from ..analysis.report.content import MeanCurve, describe_estimates, mark_estimates
 from ..analysis.report.method_styles import STYLES_FILE_STEM
-from ..analysis.statistics import LABEL_COLUMNS, build_typed_table
+from ..analysis.statistics import LABEL_COLUMNS, Band, build_typed_table
 from ..attribution.metrics.direction import (
     get_declared_directions,
     get_direction_sign,
@@ -60,7 +61,14 @@ from .rows import CURVES
 
 GROUP_COLUMNS = ("title", *LABEL_COLUMNS, "objective", "fingerprint", "measure", "n", "seeds")
 """The columns of curves.parquet that describe the group of a mean curve."""
-INTEGER_COLUMNS = ("n", "seeds")
+CURVES_SCHEMA = pa.schema(
+    [
+        *((x, pa.int64() if x in ("n", "seeds") else pa.string()) for x in GROUP_COLUMNS),
+        *((name, pa.string()) for name in ("subset", "quantity")),
+        *((name, pa.float64()) for name in ("fraction", "mean", "low", "high")),
+        *((name, pa.bool_()) for name in ("is_estimate", "is_coarse")),
+    ]
+)
 CHART_QUANTITIES = ("probability", "top1")
 
 
@@ -130,6 +138,9 @@ def _collect_texts(views: ResultViews) -> dict[str, str]:
     texts |= {f"verdict/{verdict.context}": verdict.text for verdict in aggregate.verdicts}
     texts |= {"edits": format_edits(aggregate.edits), "maskings/leads": " ".join(views.leads)}
     texts |= describe_pair_summaries(aggregate)
+    texts["curves/estimates"] = describe_estimates(
+        [curve for group in aggregate.groups for curve in _list_main_curves(group)]
+    )
     texts |= {f"{name}/verdict": " ".join(view.paragraphs) for name, view in views.sweeps.items()}
     for name, table in views.metric_tables.items():
         texts[f"{name}/protocol"] = describe_protocol(aggregate, table.grid)
@@ -194,17 +205,17 @@ def build_curves_table(aggregate: CurvesAggregate) -> pa.Table:
     """Build the content of curves.parquet.
 
     Returns:
-        One row per group, subset, quantity and fraction, with the mean and its interval. Pooled
-        seeds are included as further groups. `seeds` is their number, 1 for each single seed of a
-        pool, and null for other methods.
+        One row per group, subset, quantity and fraction, with the mean and its interval. A group
+        without a curve has no rows. Pooled seeds are included as further groups. `seeds` is their
+        number, 1 for each single seed of a pool, and null for other methods.
     """
-    tables = []
+    tables = [CURVES_SCHEMA.empty_table()]
     pooled_fingerprints = aggregate.pooled_fingerprints
     for group in [*aggregate.groups, *aggregate.pooled_groups]:
         labels = {column: group.summary.get(column) for column in GROUP_COLUMNS}
         if labels["seeds"] is None and labels["fingerprint"] in pooled_fingerprints:
             labels["seeds"] = 1
-        tables.extend(_iter_curve_tables(group, labels))
+        tables += [_build_curve_table(curve, labels) for curve in group.iter_mean_curves()]
     return pa.concat_tables(tables)
 
 
@@ -226,14 +237,31 @@ def build_charts(aggregate: CurvesAggregate) -> list[Chart]:
                 quantity=quantity,
                 axis="fraction",
                 x_G=groups[0].fraction_G,
-                lines={group.name.title: group.curves[quantity] for group in groups},
+                lines={
+                    group.name.title: _blank_undrawn_points(group, quantity) for group in groups
+                },
                 legend={
-                    group.name.title: aggregate.styles.format_title(group.name.title)
+                    group.name.title: mark_estimates(
+                        aggregate.styles.format_title(group.name.title), _list_main_curves(group)
+                    )
                     for group in groups
                 },
             )
             charts.append(chart)
     return charts
+
+
+def _list_main_curves(group: GroupSummary) -> list[MeanCurve]:
+    """Return the curves of all of a group's images."""
+    return [x for x in group.iter_mean_curves() if x.subset == group.summary["subset"]]
+
+
+def _blank_undrawn_points(group: GroupSummary, quantity: str) -> Band:
+    """Return a group's curve on the whole grid, with NaN between the points of a coarse curve."""
+    if (shown := group.coarse_points.get(group.summary["subset"])) is None:
+        return group.curves[quantity]
+    is_shown_G = np.isin(np.arange(len(group.fraction_G)), shown)
+    return group.curves[quantity].map(lambda values_G: np.where(is_shown_G, values_G, np.nan))
 
 
 def _build_panels(
@@ -255,18 +283,18 @@ def _build_panels(
     return panels
 
 
-def _iter_curve_tables(group: GroupSummary, labels: Summary) -> Iterator[pa.Table]:
-    """Yield the rows of curves.parquet for each subset and quantity of one group."""
-    curves_by_subset = {group.summary["subset"]: group.curves, **group.subsets}
-    for subset, curves in curves_by_subset.items():
-        for quantity, band in curves.items():
-            columns: dict[str, pa.Array | np.ndarray] = {}
-            for name, value in {**labels, "subset": subset, "quantity": quantity}.items():
-                column_type = pa.int64() if name in INTEGER_COLUMNS else pa.string()
-                columns[name] = pa.repeat(pa.scalar(value, column_type), len(band.mean_G))
-            columns["fraction"] = group.fraction_G
-            columns |= {"mean": band.mean_G, "low": band.low_G, "high": band.high_G}
-            yield pa.table(columns)
+def _build_curve_table(curve: MeanCurve, labels: Summary) -> pa.Table:
+    """Build the rows of curves.parquet for one curve."""
+    constants = labels | {
+        x: getattr(curve, x) for x in ("subset", "quantity", "is_estimate", "is_coarse")
+    }
+    columns = {
+        name: pa.repeat(pa.scalar(value, CURVES_SCHEMA.field(name).type), len(curve.x_G))
+        for name, value in constants.items()
+    }
+    band = curve.band
+    points = {"fraction": curve.x_G, "mean": band.mean_G, "low": band.low_G, "high": band.high_G}
+    return pa.table(columns | points, schema=CURVES_SCHEMA)
 
 
 def _collect_tracked_numbers(aggregate: CurvesAggregate) -> tuple[dict[str, float], dict[str, str]]:

@@ -12,11 +12,14 @@ import pytest
 import torch
 
 from jobs import aggregate, decide, reevaluate, verify
+from pipeline.api import load_comparison
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
 from pipeline.reevaluation.baselines import load_baseline
+from pipeline.runtime.tracking.metadata import sanitize_name
 from tests.jobs.test_run_metrics import capture, read_rows, read_table, run_and_count
 from tests.support import pets
+from tests.support.wandb_files import read_wandb_runs
 
 SETTINGS = ("metrics=[regions,rise,srg,energy]", "players.grid=4")
 POINTS = "curve_points=3"
@@ -86,8 +89,31 @@ def test_the_summary_leaves_out_what_needs_a_whole_curve(outputs):
         assert math.isfinite(row["value"])
         for name in ("auc_probability", "auc_top1", "flip", "highest_100", "least_removed"):
             assert row[name] is None or math.isnan(row[name]), name
-    curves = pq.read_table("few/curves.parquet", filters=[("method", "=", "saliency")])
-    assert np.isnan(curves["mean"].to_numpy()).all()
+
+
+def test_estimates_have_mean_curves_and_a_metric_without_a_curve_has_none(outputs):
+    few, whole = (pq.read_table(f"{out}/curves.parquet").to_pandas() for out in ("few", "whole"))
+    assert not few["mean"].isna().any() and not whole["is_estimate"].any()
+    assert few["judge"].nunique() == 3 and not few["judge"].str.startswith("energy").any()
+    few, whole = (x[x["judge"].str.startswith("regions")] for x in (few, whole))
+    assert (few["is_estimate"] == (few["method"] != "moxi_fast")).all()
+    assert (few["is_coarse"] == few["is_estimate"]).all()
+    pairs = few.merge(whole, on=["method", "objective", "subset", "quantity", "fraction"])
+    assert len(pairs) == len(few)
+    exact = pairs[pairs["fraction"].isin([0, 1]) | ~pairs["is_estimate_x"]]
+    assert exact["mean_x"].tolist() == pytest.approx(exact["mean_y"].tolist(), abs=1e-4)
+
+
+def test_wandb_gets_the_points_of_estimated_curves(outputs):
+    run = read_wandb_runs("few")[-1]
+    history = [record["item"] for record in run["history"]]
+    points = pq.read_table("few/curves.parquet").to_pandas()
+    points = points.query("subset == 'all' and quantity == 'probability' and is_estimate")
+    for (objective, title), curve in points.groupby(["objective", "title"]):
+        key = sanitize_name("key", f"curve/{objective}/{title}/probability")
+        logged = [[x["fraction"], x[key], x[f"{key}_low"]] for x in history if key in x]
+        np.testing.assert_allclose(logged, curve[["fraction", "mean", "low"]])
+    assert len(points) and "too few images" in run["state"]["summary"]["curves/estimates"]
 
 
 @pytest.mark.thorough
@@ -121,6 +147,29 @@ def test_only_a_baseline_without_a_copy_follows_its_estimates_to_the_whole_curve
     run_and_count(*settings, "judge=energy")  # Two sets of rows could now be the replacement.
     with pytest.raises(UsageError, match="No rows of saliency remain"):
         load_baseline("baselines", "older", CURVES, {})
+
+
+@pytest.mark.thorough
+def test_sweeps_joins_and_nights_have_estimated_curves(outputs):
+    def count_estimates(out):
+        points = load_comparison(out, plugins=["tests"]).curves.to_pandas()
+        assert points.equals(pq.read_table(f"{out}/curves.parquet").to_pandas())
+        assert '"mark":" (coarse estimate)"' in Path(out, "report/index.html").read_text()
+        return points.query("is_estimate")["fingerprint"].nunique()
+
+    settings = ("methods=[saliency]", "metrics=[regions,sparseness]", "players.grid=4", POINTS)
+    run_and_count(*settings, "masking=zero,black", "-m", "out=swept")
+    assert count_estimates("swept") == 2
+    run_and_count(*settings, "masking=blur", "out=blurred")
+    capture(aggregate, "join=[swept,blurred]", "out=joined", "plugins=[tests]", "tracking=disabled")
+    assert count_estimates("joined") == 3
+
+    check = ("baseline=estimates", "plugins=[tests]", "label_check=skip", "tracking=disabled")
+    capture(reevaluate, "promote=true", "out=blurred", *check)
+    torch.save({name: 1.01 * x for name, x in torch.load("pets.pth").items()}, "later.pth")
+    capture(reevaluate, "model.weights=later.pth", "out=night", *check)
+    capture(aggregate, "out=night", "plugins=[tests]", "tracking=disabled")
+    assert count_estimates("night") == 1
 
 
 def test_decisions_refuse_estimates(outputs):

@@ -50,6 +50,8 @@ class MeanCurve:
         n: The number of images.
         x_G: The fraction of pixels at each point.
         band: The mean and the bounds of its interval at each point.
+        is_estimate: Whether the curve comes from a few points of each image's curve.
+        is_coarse: Whether such a curve has fewer points, because it has too few images.
     """
 
     name: GroupName
@@ -60,6 +62,37 @@ class MeanCurve:
     n: int
     x_G: np.ndarray
     band: "Band"
+    is_estimate: bool = False
+    is_coarse: bool = False
+
+
+def mark_estimates(title: str, curves: Sequence[MeanCurve]) -> str:
+    """Add to the title of a line or a chart whether any of its curves is estimated or coarse."""
+    if any(curve.is_coarse for curve in curves):
+        return f"{title} (coarse estimate)"
+    return f"{title} (estimate)" if any(curve.is_estimate for curve in curves) else title
+
+
+def describe_estimates(curves: Sequence[MeanCurve]) -> str:
+    """Explain the marks of `mark_estimates`, or return "" if no curve has any."""
+    if not any(curve.is_estimate for curve in curves):
+        return ""
+    text = (
+        "The estimated mean curves are fitted to a few points of each image's curve, and their "
+        "bands include the error of that."
+    )
+    coarse = [curve for curve in curves if curve.is_coarse]
+    if not coarse:
+        return text
+    finest = max(coarse, key=lambda curve: len(curve.x_G))
+    subsets = [x for x in ("correct", "wrong") if any(curve.subset == x for curve in coarse)]
+    is_only_in_subsets = all(curve.subset in subsets for curve in coarse)
+    place = f" among the {' and '.join(subsets)} predictions" * is_only_in_subsets
+    return (
+        f"{text} There are too few images{place} to estimate every step, so those curves are "
+        f"coarser, with at most {len(finest.x_G)} points. More images or a higher curve_points "
+        "refine them."
+    )
 
 
 @dataclass(frozen=True, kw_only=True)

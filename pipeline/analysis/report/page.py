@@ -23,7 +23,7 @@ from ...core.system.failures import group_failure_reasons
 from ..statistics import IMAGE_COLUMNS
 from . import figures
 from .bundle import bundle_scripts, read_style_sheets, read_uplot_script
-from .content import GalleryEntry, MeanCurve, Section
+from .content import GalleryEntry, MeanCurve, Section, mark_estimates
 from .provenance import collect_provenance
 from .templates import render_template
 
@@ -190,6 +190,7 @@ def _curve_to_dict(curve: MeanCurve) -> dict[str, Any]:
         "n": curve.n,
         "quantity": curve.quantity,
         "subset": curve.subset,
+        "mark": mark_estimates("", [curve]),
         "x": curve.x_G.round(4).tolist(),
         **curve.band.to_chart_data(),
     }

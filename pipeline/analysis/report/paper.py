@@ -21,7 +21,7 @@ from ...core.storage import Storage
 from ...errors import UsageError
 from ..statistics import LABEL_COLUMNS, Band
 from . import figures
-from .content import GroupName, MeanCurve
+from .content import GroupName, MeanCurve, mark_estimates
 from .file_names import slugify_distinctly
 from .method_styles import MethodStyles
 
@@ -32,6 +32,8 @@ CURVE_COLUMNS = (
     *("n", "seeds", "subset", "quantity"),
 )
 """Points with equal values in these columns belong to the same curve."""
+FLAG_COLUMNS = ("is_estimate", "is_coarse")
+"""Older files lack these columns, and have no values for estimated curves."""
 FIGURE_LABELS = ("dataset", "model", "curve_masking", "judge")
 """Each combination of these labels gets its own figures."""
 PAPER_STYLE: dict[Any, Any] = {
@@ -67,14 +69,19 @@ LineStyles = Mapping[GroupName, dict[str, Any]]
 
 
 def load_mean_curves(run: Storage) -> list[MeanCurve]:
-    """Read the mean curves that `pixel-quorum aggregate` has stored.
+    """Read the mean curves that `pixel-quorum aggregate` has stored."""
+    return parse_mean_curves(read_points(run))
+
+
+def parse_mean_curves(table: pa.Table) -> list[MeanCurve]:
+    """Convert the rows of curves.parquet.
 
     Returns:
         The curves that are based on at least one image and contain no NaN. For a control with
         several seeds, only the pooled curve is returned.
     """
     points_by_curve: dict[tuple[Any, ...], list[dict[str, Any]]] = {}
-    for point in _read_points(run).to_pylist():
+    for point in table.to_pylist():
         curve_key = tuple(point[column] for column in CURVE_COLUMNS)
         points_by_curve.setdefault(curve_key, []).append(point)
     curves = [
@@ -83,7 +90,7 @@ def load_mean_curves(run: Storage) -> list[MeanCurve]:
     return [curve for curve in curves if curve.n and not np.isnan(curve.band.mean_G).any()]
 
 
-def _read_points(run: Storage) -> pa.Table:
+def read_points(run: Storage) -> pa.Table:
     """Read the file of mean curves, which has one row for each point."""
     try:
         content: Any = run.fs.cat_file(run.path(CURVES_FILE))
@@ -94,7 +101,9 @@ def _read_points(run: Storage) -> pa.Table:
     try:
         # `storage.parts.open_part` explains why Arrow's threads must not read a Python file.
         parquet = pq.ParquetFile(io.BytesIO(content), pre_buffer=False)
-        return parquet.read(use_threads=False).select([*CURVE_COLUMNS, *POINT_COLUMNS])
+        points = parquet.read(use_threads=False)
+        optional = [x for x in ("measure", *FLAG_COLUMNS) if x in points.column_names]
+        return points.select([*CURVE_COLUMNS, *POINT_COLUMNS, *optional])
     except (pa.ArrowException, KeyError) as error:
         raise UsageError(
             f"The file {run.path(CURVES_FILE)} does not contain mean curves ({error}). Run "
@@ -124,6 +133,7 @@ def _build_curve(points: Sequence[dict[str, Any]]) -> MeanCurve:
         n=first["n"],
         x_G=arrays["fraction"],
         band=Band(mean_G=arrays["mean"], low_G=arrays["low"], high_G=arrays["high"]),
+        **{flag: first.get(flag, False) for flag in FLAG_COLUMNS},
     )
 
 
@@ -223,7 +233,8 @@ def _draw_panel(
         panel.fill_between(
             curve.x_G, band.low_G, band.high_G, color=style["color"], alpha=0.15, lw=0
         )
-    panel.set(xlabel=f"fraction of pixels {PIXEL_ACTIONS[objective]}", xlim=(0, 1), title=objective)
+    title = mark_estimates(objective, curves)
+    panel.set(xlabel=f"fraction of pixels {PIXEL_ACTIONS[objective]}", xlim=(0, 1), title=title)
     panel.grid(alpha=0.25, lw=0.4)
     return lines
 

@@ -14,6 +14,7 @@ Inference:
     bootstrap: Means with confidence intervals, by the Bayesian bootstrap.
     moments: The same intervals for thousands of independent images, without drawing.
     means: Chooses between these two.
+    sparse_curves: A mean curve with its band, from a few points of each curve.
     intervals: The intervals of means and proportions, and the rule for a significant difference.
     value_ranges: The bounds of each quantity, to which intervals are clipped.
     paired: Effect sizes and required sample sizes for two methods on the same images.

@@ -11,7 +11,7 @@ methods can be taken draw by draw. Units without names get their weights by posi
 Shape suffixes: n counts images, R resamples, and K or G columns.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 import numpy as np
@@ -35,6 +35,10 @@ class Band:
         """Build a band of NaN. Its three fields share one array, so do not write to it."""
         nan_G = np.full(points, np.nan)
         return cls(mean_G=nan_G, low_G=nan_G, high_G=nan_G)
+
+    def map(self, function: Callable[[np.ndarray], np.ndarray]) -> "Band":
+        """Apply a function to the mean and to both bounds."""
+        return Band(**{name: function(values_G) for name, values_G in vars(self).items()})
 
     def to_chart_data(self) -> dict[str, list[float]]:
         """Return `mean`, `low` and `high` as rounded lists, or only `mean` without an interval."""

@@ -2,7 +2,7 @@
 
 The rows are streamed in batches. Curves have different x values, so each is interpolated on a
 common grid of pixel fractions. Every row then becomes one vector of K values, which holds each of
-`CURVE_COLUMNS` at every grid point.
+`CURVE_COLUMNS` at every grid point. The few points of a sampled curve are kept as they are.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -22,6 +22,7 @@ from ...core.storage.parts import to_float_array
 from ...studies.base import AggregationOptions
 from ..rows import hide_sampled_curves
 from .comparison_groups import ScoredRows
+from .curve_points import CurvePoints
 from .curve_readout import (
     AREA_BUDGETS_PERCENT,
     SMALL_AREA_PERCENT,
@@ -49,6 +50,7 @@ MIN_PROBABILITY_RANGE = 0.01
 """The AUC is only normalised if the whole image exceeds the empty image by more than this."""
 CORRECTNESS_NAMES = {0: "wrong", 1: "correct", -1: "unlabelled"}
 """The name of each value of `StoredRows.correct_N`."""
+PointsBySubset = dict[tuple[int, int], CurvePoints]
 
 
 @dataclass(frozen=True)
@@ -57,14 +59,17 @@ class CurveReadings:
 
     Attributes:
         columns: `flip`, `seconds`, `HIGHEST_COLUMNS` and `PARTIAL_COLUMNS` of each row, or NaN.
+        has_curve_N: Whether each row has a whole curve.
         missed_NB: Whether each curve has no step inside each area budget.
         sums: The sums of the K values, by group and by the keys of `CORRECTNESS_NAMES`.
+        points: In place of those sums, all points of the groups that have sampled curves.
     """
 
     columns: Mapping[str, np.ndarray]
     has_curve_N: np.ndarray
     missed_NB: np.ndarray
     sums: dict[tuple[int, int], CurveSums]
+    points: dict[tuple[int, int], list[CurvePoints]]
 
 
 class CurveBlock(NamedTuple):
@@ -83,16 +88,28 @@ def read_curves(
     columns = {name: np.full(n_rows, np.nan) for name in ("flip", "seconds", *PARTIAL_COLUMNS)}
     columns |= {name: np.full(n_rows, np.nan, np.float32) for name in HIGHEST_COLUMNS}
     missed_NB = np.zeros((n_rows, len(AREA_BUDGETS_PERCENT)), bool)
-    readings = CurveReadings(columns, np.zeros(n_rows, bool), missed_NB, {})
+    readings = CurveReadings(columns, np.zeros(n_rows, bool), missed_NB, {}, {})
     needs_bootstrap_N = _mark_bootstrapped_rows(scored_rows)
     grid_G = np.linspace(0, 1, options.grid)
     read_batch = partial(_read_batch, scored_rows, readings, needs_bootstrap_N, grid_G)
     batches = stored_rows.map_batches(
         STREAMED_COLUMNS, stored_rows.ok_N, read_batch, report_progress
     )
-    for row, sums in iter_block_sums(scored_rows, batches, options):
+
+    def keep_points(batch: tuple[list[CurveBlock], PointsBySubset]) -> list[CurveBlock]:
+        blocks, points = batch
+        for key, own in points.items():
+            readings.points.setdefault(key, []).append(own)
+        return blocks
+
+    for row, sums in iter_block_sums(scored_rows, map(keep_points, batches), options):
         key = int(scored_rows.group_N[row]), int(stored_rows.correct_N[row])
         readings.sums[key] = readings.sums[key] + sums if key in readings.sums else sums
+    # Images with few players keep their whole curves, even where other images are sampled.
+    in_sampled_group_N = np.isin(scored_rows.group_N, [group for group, _ in readings.points])
+    if len(whole_n := np.flatnonzero(readings.has_curve_N & in_sampled_group_N)):
+        whole_rows = stored_rows.read_columns(STREAMED_COLUMNS, whole_n)
+        keep_points(([], _read_points(scored_rows, whole_n, whole_rows)))
     return readings
 
 
@@ -134,8 +151,10 @@ def _read_batch(
     grid_G: np.ndarray,
     row_n: np.ndarray,
     table: pa.Table,
-) -> list[CurveBlock]:
-    """Enter the values of some rows in `readings`, and return a block for each of its sums."""
+) -> tuple[list[CurveBlock], PointsBySubset]:
+    """Enter the values of some rows in `readings`, and return what they add to its mean curves."""
+    is_sampled_n = np.asarray(table["stride"].is_valid())
+    points = _read_points(scored_rows, row_n[is_sampled_n], table.filter(is_sampled_n))
     table = hide_sampled_curves(table).combine_chunks()
     for name in ("flip", "seconds"):
         readings.columns[name][row_n] = to_float_array(table[name])
@@ -159,7 +178,17 @@ def _read_batch(
             block_nK = values_nK if mask_n.all() else values_nK[mask_n]
             kept_nK = block_nK if needs_bootstrap_N[rows[mask_n][0]] else None
             blocks.append(CurveBlock(rows[mask_n], Moments.measure(block_nK), kept_nK))
-    return blocks
+    return blocks, points
+
+
+def _read_points(scored_rows: ScoredRows, row_n: np.ndarray, table: pa.Table) -> PointsBySubset:
+    """Return the points of some rows' curves, by group and by the keys of `CORRECTNESS_NAMES`."""
+    key_n2 = np.stack([scored_rows.group_N[row_n], scored_rows.stored_rows.correct_N[row_n]], 1)
+    table, points = table.select(["fraction", "stride", *CURVE_COLUMNS]).combine_chunks(), {}
+    for key in set(map(tuple, key_n2.tolist())):
+        positions = np.flatnonzero((key_n2[:, 0] == key[0]) & (key_n2[:, 1] == key[1]))
+        points[key] = CurvePoints.read(row_n[positions], table.take(positions), CURVE_COLUMNS)
+    return points
 
 
 def _normalise_auc(rows: pa.Table, curves: RaggedCurves, is_deletion_n: np.ndarray) -> np.ndarray:

@@ -3,12 +3,13 @@
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import product
+from itertools import chain, product
+from operator import itemgetter
 from typing import Any
 
 import numpy as np
 
-from ...analysis.report import GroupName
+from ...analysis.report import GroupName, MeanCurve
 from ...analysis.report.tables import Record
 from ...analysis.statistics import Band
 from ...analysis.statistics.intervals import Interval
@@ -16,7 +17,9 @@ from ...analysis.statistics.means import Sample, count_distinct, estimate_means
 from ...attribution.methods.base import Method, MethodTraits
 from ...core.components.limits import AUC_COLUMNS, NORMALISED_AUC
 from ...studies.base import AggregationOptions
+from ...studies.base.titles import LABEL_HEADINGS
 from .comparison_groups import ScoredRows
+from .curve_points import CurvePoints
 from .curve_sums import (
     CORRECTNESS_NAMES,
     CURVE_COLUMNS,
@@ -62,6 +65,9 @@ class GroupSummary:
         subsets: The same curves for the `correct` and for the `wrong` predictions. A subset without
             images is left out.
         counts: The number of images with a `correct` and with a `wrong` prediction.
+        is_estimate: Whether the mean curves come from a few points of each image's curve.
+        coarse_points: For each subset that has too few images for such a curve, the indices in
+            `fraction_G` at which it is drawn.
     """
 
     summary: Summary
@@ -70,6 +76,30 @@ class GroupSummary:
     curves: Mapping[str, Band]
     subsets: Mapping[str, Mapping[str, Band]] = field(default_factory=dict)
     counts: Mapping[str, int] = field(default_factory=dict)
+    is_estimate: bool = False
+    coarse_points: Mapping[str, np.ndarray] = field(default_factory=dict)
+
+    def iter_mean_curves(self) -> Iterator[MeanCurve]:
+        """Yield each curve that has values, at the points that are drawn of it."""
+        summary = self.summary
+        n_by_subset = {summary["subset"]: summary["n"], **self.counts}
+        labels = {x: str(summary[x]) for x in LABEL_HEADINGS if summary.get(x) is not None}
+        for subset, bands in {summary["subset"]: self.curves, **self.subsets}.items():
+            shown = self.coarse_points.get(subset, slice(None))
+            for quantity, band in bands.items():
+                if not np.isnan(band.mean_G).all():
+                    yield MeanCurve(
+                        name=self.name,
+                        labels=labels | {"model": self.name.model},
+                        objective=summary["objective"],
+                        quantity=quantity,
+                        subset=subset,
+                        n=n_by_subset[subset],
+                        x_G=self.fraction_G[shown],
+                        band=band.map(itemgetter(shown)),
+                        is_estimate=self.is_estimate,
+                        is_coarse=subset in self.coarse_points,
+                    )
 
 
 class GroupSummarizer:
@@ -233,41 +263,59 @@ class GroupSummarizer:
 
     def _compute_curves(
         self, groups: Groups, row_n: np.ndarray, correctness: Sequence[int]
-    ) -> dict[str, Band]:
-        """Return the mean of each of `CURVE_COLUMNS`, which is NaN unless each row has a curve."""
-        if not (self.curves and len(row_n) and self.curves.has_curve_N[row_n].all()):
-            return dict.fromkeys(CURVE_COLUMNS, Band.build_empty(self._options.grid))
-        first, *others = filter(None, map(self.curves.sums.get, product(groups, correctness)))
-        n_units = count_distinct(self._rows.cluster_N[row_n])
-        band = sum(others, first).compute_band(n_units, self._options.confidence)
-        curves = {}
-        for index, column in enumerate(CURVE_COLUMNS):
-            start = index * self._options.grid
-            points = slice(start, start + self._options.grid)
-            arrays = {name: values_K[points] for name, values_K in vars(band).items()}
-            if column in UNIT_RANGE_COLUMNS:
-                arrays = {name: values_G.clip(0, 1) for name, values_G in arrays.items()}
-            curves[column] = Band(**arrays)
-        return curves
+    ) -> tuple[dict[str, Band], np.ndarray | None]:
+        """Return the mean of each of `CURVE_COLUMNS`, and the points to draw if not all.
+
+        The means are NaN unless each row has a curve.
+        """
+        n_points, confidence = self._options.grid, self._options.confidence
+        bands, shown = [Band.build_empty(n_points)] * len(CURVE_COLUMNS), None
+        keys = list(product(groups, correctness))
+        if self.curves and len(row_n) and self.curves.has_curve_N[row_n].all():
+            first, *others = filter(None, map(self.curves.sums.get, keys))
+            n_units = count_distinct(self._rows.cluster_N[row_n])
+            band = sum(others, first).compute_band(n_units, confidence)
+            starts = range(0, len(band.mean_G), n_points)
+            bands = [band.map(itemgetter(slice(x, x + n_points))) for x in starts]
+        elif (points := self._collect_points(keys)) and len(points.row_n) == len(row_n):
+            grid_G = np.linspace(0, 1, n_points)
+            n_images = count_distinct(self._rows.stored_rows.image_N[row_n])
+            bands = points.estimate_means(self._rows.cluster_N, n_images, grid_G, confidence)
+            shown = points.choose_coarse_points(n_images, n_points)
+        return {
+            column: band.map(lambda x: x.clip(0, 1)) if column in UNIT_RANGE_COLUMNS else band
+            for column, band in zip(CURVE_COLUMNS, bands, strict=True)
+        }, shown
+
+    def _collect_points(self, keys: Sequence[tuple[int, int]]) -> CurvePoints | None:
+        """Return the points of some groups and subsets, or None if their curves are not sampled."""
+        points = self.curves.points if self.curves else {}
+        blocks = list(chain.from_iterable(points.get(key, ()) for key in keys))
+        return CurvePoints.concatenate(blocks) if blocks else None
 
     def _attach_curves(self, summary: Summary, name: GroupName, groups: Groups) -> GroupSummary:
         """Combine a summary row with the mean curves of all, correct and wrong predictions."""
         stored_rows, row_n = self._rows.stored_rows, self._rows.select_ok_rows(groups)
-        subsets = {}
-        counts = {}
+        curves, shown = self._compute_curves(groups, row_n, ANY_CORRECTNESS)
+        subsets, counts, shown_by_subset = {}, {}, {summary["subset"]: shown}
         for correctness in CORRECT_AND_WRONG:
             subset = CORRECTNESS_NAMES[correctness]
             rows = row_n[stored_rows.correct_N[row_n] == correctness]
             counts[subset] = count_distinct(stored_rows.image_N[rows])
             if len(rows):
-                subsets[subset] = self._compute_curves(groups, rows, [correctness])
+                subsets[subset], shown_by_subset[subset] = self._compute_curves(
+                    groups, rows, [correctness]
+                )
+        sampled_groups = {group for group, _ in self.curves.points} if self.curves else set()
         return GroupSummary(
             summary=summary,
             name=name,
             fraction_G=np.linspace(0, 1, self._options.grid),
-            curves=self._compute_curves(groups, row_n, ANY_CORRECTNESS),
+            curves=curves,
             subsets=subsets,
             counts=counts,
+            is_estimate=not sampled_groups.isdisjoint(groups),
+            coarse_points={x: shown for x, shown in shown_by_subset.items() if shown is not None},
         )
 
 

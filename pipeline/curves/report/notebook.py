@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from ...analysis.report import figures, paper
+from ...analysis.report.content import describe_estimates
 from ...analysis.report.templates import render_template
 from ..analysis import edits
 from .section import collect_mean_curves
@@ -25,6 +26,7 @@ def render_notebook_html(views: ResultViews) -> str:
         edits_heading=edits.HEADING,
         edit_lines=edits.describe_edits(aggregate.edits),
         views=views,
+        estimates_note=describe_estimates(curves),
         charts=[figures.render_svg(drawn[name], name, "Mean curves") for name in shown],
     )
     return str(html)

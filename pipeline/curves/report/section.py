@@ -14,6 +14,7 @@ import pyarrow as pa
 from markupsafe import Markup
 
 from ...analysis.report import MeanCurve, Section
+from ...analysis.report.content import describe_estimates
 from ...analysis.report.gallery import Gallery
 from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.tables import Table
@@ -22,10 +23,8 @@ from ...attribution.metrics.direction import is_most_important_first
 from ...core.storage import RunDir
 from ...inference.game import OBJECTIVES
 from ...studies.base import AggregationOptions
-from ...studies.base.titles import LABEL_HEADINGS
 from ..analysis import edits
 from ..analysis.aggregate import CurvesAggregate
-from ..analysis.curve_sums import CURVE_COLUMNS
 from ..analysis.summaries import GroupSummary, Summary
 from .gallery_tiles import OrderGallery, build_tiles
 from .interactions import build_interaction_views, list_example_images
@@ -130,31 +129,14 @@ def collect_mean_curves(aggregate: CurvesAggregate) -> list[MeanCurve]:
 
 
 def _iter_group_curves(group: GroupSummary) -> Iterator[MeanCurve]:
-    """Yield a group's mean curves, except those without images or with undefined values.
+    """Yield a group's mean curves, except those with undefined values.
 
-    The curves of the group's subsets are included only if there are at least two subsets.
+    A single subset is left out, because it would only repeat the curves of the whole group.
     """
-    summary = group.summary
-    n_by_subset = {summary["subset"]: summary["n"], **group.counts}
-    curves_by_subset = {summary["subset"]: group.curves}
-    if len(group.subsets) > 1:  # A single subset would only repeat the curves of the whole group.
-        curves_by_subset |= group.subsets
-    labels = {name: str(summary[name]) for name in LABEL_HEADINGS if summary.get(name) is not None}
-    for subset, bands in curves_by_subset.items():
-        for quantity in CURVE_COLUMNS:
-            band = bands.get(quantity)
-            if not n_by_subset[subset] or band is None or np.isnan(band.mean_G).any():
-                continue
-            yield MeanCurve(
-                name=group.name,
-                labels=labels | {"model": group.name.model},
-                objective=summary["objective"],
-                quantity=quantity,
-                subset=subset,
-                n=n_by_subset[subset],
-                x_G=group.fraction_G,
-                band=band,
-            )
+    for curve in group.iter_mean_curves():
+        is_repeated = len(group.subsets) < 2 and curve.subset != group.summary["subset"]
+        if not (is_repeated or np.isnan(curve.band.mean_G).any()):
+            yield curve
 
 
 def _render_html(
@@ -172,7 +154,7 @@ def _render_html(
     )
     cells = [cell for cell in cells if cell.summary["fingerprint"] not in without_curve] or cells
     summaries = [cell.summary for cell in cells]
-    auc_table = build_auc_table(summaries)
+    auc_table, curves = build_auc_table(summaries), collect_mean_curves(aggregate)
     return render_template(
         Path(__file__).with_name("section.html"),
         views=views,
@@ -188,7 +170,8 @@ def _render_html(
             for verdict in aggregate.verdicts
             if not verdict.conflict
         ],
-        has_curves=bool(collect_mean_curves(aggregate)),
+        has_curves=bool(curves),
+        estimates_note=describe_estimates(curves),
         picture_lines=picture_lines,
         protocols=[describe_protocol(aggregate, grid) for grid in aggregate.metric_grids],
         edits_heading=edits.HEADING,

@@ -9,6 +9,7 @@ import logging
 import math
 from typing import Any
 
+import numpy as np
 import wandb
 
 from ...studies.base import Chart
@@ -79,12 +80,12 @@ def build_custom_chart(chart: Chart, entity: str | None) -> Any:
     Points are thinned out to fit `MAX_CHART_ROWS`, but both end points are kept. `entity` owns our
     preset, and None selects W&B's built-in line chart.
     """
-    n_points = len(chart.x_G)
-    stride = math.ceil(n_points * len(chart.lines) / MAX_CHART_ROWS)
-    indices = sorted({*range(0, n_points, stride), n_points - 1})
+    max_points = max(2, MAX_CHART_ROWS // max(1, len(chart.lines)))
     rows: list[Any] = []
     for title, band in chart.lines.items():
-        for index in indices:
+        points = np.flatnonzero(~np.isnan(band.mean_G)).tolist()
+        stride = max(1, math.ceil((len(points) - 1) / (max_points - 1)))
+        for index in [*points[:-1:stride], *points[-1:]]:
             values = [float(values_G[index]) for values_G in (band.mean_G, band.low_G, band.high_G)]
             rows.append([float(chart.x_G[index]), chart.legend.get(title, title), *values])
     return wandb.plot_table(

@@ -1,5 +1,6 @@
 """The TensorBoard tracker, which writes event files to `<out>/tensorboard/<job>-<id>`."""
 
+import math
 import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -78,7 +79,8 @@ class TensorBoardRun:
             for suffix, values_G in series.items():
                 tag = f"{chart.name}/{chart.quantity}/{title}{suffix}"
                 for x, y in zip(chart.x_G, values_G, strict=True):
-                    self._writer.add_scalar(tag, float(y), round(100 * float(x)))
+                    if not math.isnan(y):
+                        self._writer.add_scalar(tag, float(y), round(100 * float(x)))
 
 
 def _format_markdown(headers: Sequence[str], rows: Sequence[Sequence[Any]]) -> str:

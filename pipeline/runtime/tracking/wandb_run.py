@@ -1,6 +1,7 @@
 """The Weights & Biases tracker, in online or offline mode."""
 
 import logging
+import math
 import os
 import shutil
 import sys
@@ -233,7 +234,9 @@ class WandbRun:
             self._define_hidden_metric(key, summary="none", step_metric=axis)
         for index, x in enumerate(axis_charts[0].x_G):
             points = {key: float(values_G[index]) for key, values_G in series.items()}
-            self.run.log({axis: float(x)} | points)
+            self.run.log(
+                {axis: float(x)} | {key: y for key, y in points.items() if not math.isnan(y)}
+            )
 
     def _define_hidden_metric(self, key: str, **metric_options: str) -> None:
         """Define a metric that gets no automatic panel."""

@@ -24,7 +24,7 @@ class Chart:
         quantity: The quantity on the y axis.
         axis: The quantity on the x axis.
         x_G: The x values, which all lines share.
-        lines: The mean curve of each method, by the method's title.
+        lines: The mean curve of each method, by the method's title. A missing point is NaN.
         legend: The names to display instead of some titles. The names of metrics keep the titles.
     """
 

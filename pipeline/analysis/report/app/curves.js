@@ -51,7 +51,7 @@ export function showMeanCurves(host) {
       chartHosts[i].hidden = !curves.length;
       if (!curves.length) return;
       drawChart(chartHosts[i], {
-        lines: curves.map((curve) => ({ ...curve, title: getDisplayName(curve.title), style: getLineStyle(curve.title) })),
+        lines: curves.map((curve) => ({ ...curve, title: getDisplayName(curve.title) + curve.mark, style: getLineStyle(curve.title) })),
         xLabel: `fraction of pixels ${PIXEL_ACTIONS[objective] ?? ""}`,
         yLabel: QUANTITY_NAMES[selection.quantity],
         yRange: getYRange(selection.quantity),
@@ -132,7 +132,11 @@ function computeAverage(curve) {
 /** Create a table of each curve's mean and interval at a few fractions of the pixels. */
 function createCurveTable(curves) {
   const formatPoint = (curve, fraction) => {
-    const index = Math.round(fraction * (curve.x.length - 1));
+    const index = curve.x.findIndex((x) => x >= fraction);
+    if (curve.x[index] > fraction) { // Between two points, the mean is interpolated and has no interval.
+      const weight = (curve.x[index] - fraction) / (curve.x[index] - curve.x[index - 1]);
+      return formatNumber(weight * curve.mean[index - 1] + (1 - weight) * curve.mean[index]);
+    }
     const mean = formatNumber(curve.mean[index]);
     return curve.low ? `${mean} [${formatNumber(curve.low[index])}, ${formatNumber(curve.high[index])}]` : mean;
   };
@@ -141,7 +145,7 @@ function createCurveTable(curves) {
   const header = createRow("th", ["method", "objective", ...TABLE_FRACTIONS.map((fraction) => `at ${100 * fraction}%`), "images"]);
   const rows = curves.map((curve) => {
     const points = TABLE_FRACTIONS.map((fraction) => formatPoint(curve, fraction));
-    return createRow("td", [getDisplayName(curve.title), curve.objective, ...points, String(curve.n)]);
+    return createRow("td", [getDisplayName(curve.title) + curve.mark, curve.objective, ...points, String(curve.n)]);
   });
   const table = createElement("table", {}, createElement("thead", {}, header), createElement("tbody", {}, ...rows));
   return createElement("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": "table of mean curves" }, table);
