@@ -153,7 +153,7 @@ class _MetricTests:
     def _build_single(self, series: Series) -> Quantity:
         loss_N, doubt = compute_single_loss(series, self._controls, self._scale, self._lift)
         usual = SINGLE_CURVE_TOLERANCE if self._fullest.is_area else self._tolerance
-        tolerance = self._scale * (self._fullest.declaration.tolerance or usual)
+        tolerance = self._fullest.declaration.tolerance or self._scale * usual
         return replace(self._build(series, loss_N, tolerance), doubt=doubt, has_margin=True)
 
     def _build_gap(self, pair: Sequence[Series]) -> Quantity:

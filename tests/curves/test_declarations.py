@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from pipeline.attribution.metrics import Measure
+from pipeline.curves.report import column_titles
 from pipeline.curves.study import summarize_curves
 from pipeline.errors import UsageError
 from pipeline.studies.base import AggregationOptions
@@ -59,4 +60,15 @@ def test_attributes_of_a_function_reach_the_table_and_the_night(tmp_path, monkey
     paper.promote()
     _, quantities = paper.check("second.pth")
     tested = {(x["measure"], x["tolerance"]) for x in quantities if x["kind"] == "brightness"}
-    assert tested == {("mean brightness", 3)}
+    assert tested == {("mean brightness", 0.03)}
+
+
+def test_a_definition_may_continue_on_the_next_line_of_its_preset(tmp_path, monkeypatch):
+    (tmp_path / "judge").mkdir()
+    comments = "# The fall of the probability\n# without a quarter.\n# A remark.\n"
+    (tmp_path / "judge/mine.yaml").write_text(
+        f"{comments}_target_: pipeline.judges.regions.Regions\n"
+    )
+    monkeypatch.setattr(column_titles, "CONF_DIR", tmp_path)
+    presets = column_titles.read_presets.__wrapped__()
+    assert presets["mine"].definition == "The fall of the probability without a quarter."

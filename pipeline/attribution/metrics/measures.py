@@ -26,8 +26,8 @@ class Measure:
         value_range: The lowest and the highest possible value. Intervals stay within them.
         definition: A phrase that completes "The metric x is" in a table's protocol. The default
             for a built-in metric is the first comment of its preset.
-        tolerance: The loss that a nightly check accepts by default, as a share of `scale`. None
-            uses the default of `tolerance.auc`.
+        tolerance: The loss that a nightly check accepts by default, in the units of the values.
+            None takes the share of `scale` that `tolerance.auc` gives.
         scale: The typical size of a value. The default is the width of `value_range`, or else the
             baseline's mean absolute value.
         follows_confidence: Whether it depends on the size of the model's outputs, so that a change

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping, Sequence
 from functools import cache
+from itertools import takewhile
 from typing import NamedTuple
 
 import yaml
@@ -36,9 +37,21 @@ def read_presets() -> dict[str, Preset]:
         text = read_text(path)
         settings = yaml.safe_load(fill_in_defaults(text))
         class_name = settings.get("_target_", "").rpartition(".")[2]
-        definition, title = text.splitlines()[0].removeprefix("# "), TITLE_COMMENT.search(text)
+        definition, title = _read_definition(text), TITLE_COMMENT.search(text)
         presets[path.stem] = Preset(definition, title[1] if title else "", class_name, settings)
     return presets
+
+
+def _read_definition(preset_text: str) -> str:
+    """Return the first comment of a preset, which ends with the first line that ends a sentence."""
+    lines = []
+    for line in takewhile(lambda line: line.startswith("#"), preset_text.splitlines()):
+        if TITLE_COMMENT.match(line):
+            break
+        lines.append(line.removeprefix("#").strip())
+        if line.rstrip().endswith("."):
+            break
+    return " ".join(lines)
 
 
 def build_column_titles(columns: Sequence[GridColumn]) -> list[str]:
