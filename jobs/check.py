@@ -2,6 +2,7 @@
 
 The command writes no files. It prints:
 
+- the statement with which a run begins: its images, its input, its target and its masking;
 - how confident the softmax is, and whether the labels fit the model's classes;
 - how much of the prediction remains when each masking hides the whole image;
 - whether the model does better with another class order, channel order, normalisation or crop;
@@ -39,11 +40,12 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.curves.build import build
     from pixel_quorum.curves.run import load_maskings, prepare_run
     from pixel_quorum.data import build_dataset
-    from pixel_quorum.data.summary import summarize_dataset
+    from pixel_quorum.data.summary import state_images
     from pixel_quorum.inference.answers import check_answer_fits_model
     from pixel_quorum.preflight import check_model_and_data
     from pixel_quorum.preflight.label_check import check_labels
     from pixel_quorum.preflight.sampling import draw_from_all_classes
+    from pixel_quorum.studies.base.statement import state_work
     from pixel_quorum.studies.base.work import build_methods, load_configured_model, match_dataset
 
     config = read_options(CheckConfig, settings)
@@ -51,9 +53,12 @@ def main(settings: dict[str, Any]) -> None:
     device = choose_device()
     model = load_configured_model(settings, device)
     data, model, _ = match_dataset(settings, build_dataset(settings), model)
-    print(summarize_dataset(data), flush=True)
+    print(state_images(data)[0], flush=True)
     answer = build_from_settings(settings, "answer") if config.answer else None
     check_answer_fits_model(answer, model)
+    evaluation = prepare_run(settings)
+    whole_work = build(evaluation, model=model)
+    print(state_work(evaluation, whole_work).format_text(), end="\n\n", flush=True)
     # A run that reuses stored orders runs no method, so it needs only the masking of the curves.
     masking_keys = ("curve_masking",) if config.orders else ("masking", "curve_masking")
     distinct_maskings = dict.fromkeys(build_from_settings(settings, key) for key in masking_keys)
@@ -71,7 +76,7 @@ def main(settings: dict[str, Any]) -> None:
         answer=answer,
         target=config.target,
     )
-    for work in build(prepare_run(settings), model=model).subworks if config.metrics else ():
+    for work in whole_work.subworks if config.metrics else ():
         assert work.metric_list is not None
         work.check_metric()
         gaps = work.metric_list.describe_gaps()

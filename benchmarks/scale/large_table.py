@@ -37,7 +37,7 @@ PLUGINS = "plugins=[benchmarks]"
 CHECKPOINT = "checkpoint.pth"
 N_JOINED_PARTS = 8
 TABLE_MARK = "best control"
-COMPUTING_MARK = "patches per image with"
+COMPUTING_MARK = "are stored, and are used again"
 
 
 def write_tars(crops: Path, folder: Path, n_images: int) -> None:

@@ -21,6 +21,7 @@ from ..core.storage.scope import list_join_gaps
 from ..core.storage.selections import describe_pooled_selections
 from ..curves.analysis.aggregate import CurvesAggregate, aggregate_curves
 from ..curves.joining import join_runs
+from ..curves.report.assumptions import format_statement, state_table
 from ..curves.report.metric_table import collect_metric_records
 from ..curves.report.notebook import render_notebook_html
 from ..curves.report.protocol import describe_protocol
@@ -52,6 +53,10 @@ class MethodComparison:
             column such as `pointing` has its interval in `pointing/low` and `pointing/high`. With
             `controls`, there are also `pointing/beats_controls` and `pointing/best_control`.
         protocol: A paragraph on how the table was measured.
+        statement: The images, the input, the explained output and the masking, as the run has
+            printed them.
+        facts: The same with one row for each `fact`. Its `source` is `given`, `recorded`,
+            `default` or `assumed`, `settings` names what replaces it, and `value` is JSON.
         aucs: One row for each method and objective, as in `summary.csv`. The mean AUC is
             `auc_probability`, between `auc_probability_low` and `auc_probability_high`. With
             `curve_points`, its estimate is `value`.
@@ -72,6 +77,15 @@ class MethodComparison:
         )
         self.protocol: str = "\n\n".join(
             describe_protocol(aggregate, grid) for grid in aggregate.metric_grids
+        )
+        grids = aggregate.metric_grids
+        self.statement: str = "\n\n".join(format_statement(aggregate, grid) for grid in grids)
+        self.facts: pa.Table = pa.Table.from_pylist(
+            [
+                {"setup": grid.label, **record}
+                for grid in grids
+                for record in state_table(aggregate, grid).list_records()
+            ]
         )
         self.aucs: pa.Table = build_typed_table(add_sweep_columns(summaries, options.cells))
         self.curves: pa.Table = build_curves_table(aggregate)

@@ -1,11 +1,12 @@
 """The object that `explain` and `judge` return."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from textwrap import shorten
 from typing import Any, Literal
 
 import numpy as np
+import pyarrow as pa
 from matplotlib.figure import Figure
 
 from ..analysis.report import figures
@@ -55,6 +56,9 @@ class Explained:
         gains: For each image and objective, the gain of each step of the order in log-odds, as the
             arrays `gain`, `own` (what the step's player gains alone) and `interaction` (the rest).
             MoXI and SMDL have them. For most other methods, the mappings are empty.
+        statement: The way from an image to the network's input, the explained output and the
+            masking, in a few lines of text.
+        facts: The same as a table with one row for each fact, like `MethodComparison.facts`.
         said: The older name of `answer_details`.
         names: The older name of `class_names`.
 
@@ -77,6 +81,8 @@ class Explained:
     said: Sequence[Mapping[str, Any]] = ()
     names: Sequence[str] = ()
     gains: Sequence[Mapping[Objective, StepGains]] = ()
+    statement: str = ""
+    facts: pa.Table = field(default_factory=lambda: pa.table({}))
 
     def __repr__(self) -> str:
         n_images = len(self.target)

@@ -1,15 +1,20 @@
 """Explain a stream of images on one device, and collect the results for `explain`."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any, NamedTuple
 
 import numpy as np
+import pyarrow as pa
 from torch import Tensor
 
 from ..attribution.methods import Attribution
+from ..attribution.methods.base import get_explained_output
 from ..attribution.methods.heatmaps import EMPTY_HEATMAP
 from ..attribution.methods.interaction import StepGains, split_step_gains
+from ..core.components import get_component_name
+from ..core.facts import EXPLAINED_OUTPUTS, Fact
+from ..core.system.counts import join_words
 from ..core.system.progress_bars import open_progress_bar
 from ..curves.explainer import Explainer, segment_by_heatmap
 from ..errors import UsageError
@@ -27,6 +32,7 @@ from ..inference.players.patch_grid import choose_patch_grid
 from ..inference.players.protocol import PlayersTraits
 from ..models import Model
 from ..models.questions import YES_CLASS
+from ..studies.base.statement import TARGET_NAMES, Statement, state_choice, state_masking
 from .caller_warnings import warn_caller
 from .curve import Curve
 from .presets import resolve_component
@@ -80,7 +86,13 @@ def explain_stream(
         max_in_flight = min(MAX_IMAGES_IN_FLIGHT, count_fitting_images(model, USABLE_GPU_BYTES))
     in_flight = min(n_images or max_in_flight, max_in_flight)
     task_builder = _TaskBuilder(explainer, answer, ArrayBlocks(in_flight))
-    tasks = (task_builder.explain_item(index, *item) for index, item in enumerate(items))
+    requests: set[tuple[bool, str]] = set()
+
+    def start_task(index: int, image_CHW: Tensor, target: int | None, method: Any) -> Any:
+        requests.add((target is not None, get_explained_output(method, model)))
+        return task_builder.explain_item(index, image_CHW, target, method)
+
+    tasks = (start_task(index, *item) for index, item in enumerate(items))
 
     engine = Engine(model)
     results: list[_ImageResult] = []
@@ -93,6 +105,7 @@ def explain_stream(
             progress.update()
     results.sort(key=lambda result: result.image_index)
     _warn_of_empty_heatmaps(results)
+    statement = _state_explanation(explainer, requests, has_answer=answer is not None)
     return Explained(
         pixels=[result.pixels_HWC for result in results],
         regions=CompactRegions([result.regions_HW for result in results]),
@@ -104,7 +117,26 @@ def explain_stream(
         said=[result.answer_details for result in results],
         names=class_names,
         gains=[result.gains for result in results],
+        statement=statement.format_text(),
+        facts=pa.Table.from_pylist(statement.list_records()),
     )
+
+
+def _state_explanation(
+    explainer: Explainer, requests: Collection[tuple[bool, str]], *, has_answer: bool
+) -> Statement:
+    """Collect the facts of a call. A request says if a class was given, and what is explained."""
+    is_given = has_answer or any(has_target for has_target, _ in requests)
+    target = "the chosen class" if is_given else TARGET_NAMES["prediction"]
+    target = "the model's answer" if has_answer else target
+    outputs = sorted({output for _, output in requests})
+    text = join_words([EXPLAINED_OUTPUTS[output] for output in outputs], "or")
+    facts = explainer.model.facts | {
+        "target": state_choice(target, target, "target", is_given=is_given),
+        "methods": Fact(value=outputs, text=text, source="recorded", origin="the method"),
+    }
+    names = ([get_component_name(x)] for x in (explainer.players, explainer.masking))
+    return Statement(explainer.model.name, facts | state_masking(*names))
 
 
 def _warn_of_empty_heatmaps(results: Sequence["_ImageResult"]) -> None:

@@ -1,10 +1,9 @@
-"""Print the plan of a run and its expected duration."""
+"""Print how much of a run is already done, and its expected duration."""
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, cast
 
 from ..core.system.counts import format_count, format_subject
-from ..data.shards import Shards
 from ..runtime.run.progress import format_duration_range
 from ..runtime.run.reuse.worklist import Worklist
 
@@ -25,13 +24,11 @@ class RunAnnouncer:
     """The `on_worklist` callback of a run, which prints its plan and its expected duration.
 
     Attributes:
-        data: The whole dataset.
         is_local: Whether the workers run on this machine. Only then can the duration be estimated.
         total_images: The number of all images, if the first worklist is only a preview.
         estimated_s: The estimated duration of the whole run, or 0 if there is no estimate.
     """
 
-    data: Shards
     is_local: bool = True
     total_images: int | None = None
     estimated_s: float = 0.0
@@ -58,27 +55,22 @@ class RunAnnouncer:
             self._print_duration(worklist)
 
     def _print_plan(self, worklist: Worklist) -> None:
-        """Print the dataset, the model, the methods, and how many images are already done."""
+        """Say how much is already done, and name a better masking if there is one."""
         from ..attribution.methods.fast import FLAT_MASKINGS
         from ..inference.masking.token_drop import can_drop_tokens
 
         work = cast("CurvesWork", getattr(worklist.work, "explaining", worklist.work))
-        counts = worklist.counts
-        n_images = self.total_images or counts.images
-        images = (
-            format_count(n_images, "images")
-            if worklist.is_scanned
-            else f"{n_images} or more images"
-        )
-        print(f"{self.data.name}: {images}, {work.model.name}")
-        plan = f"Ranking {work.n_players} patches per image with {', '.join(work.methods)}."
+        counts, sentences = worklist.counts, []
         if n_done := counts.images - counts.missing_images:
-            plan += f" {format_subject(n_done, 'images', 'are')} already done."
+            sentences.append(f"{format_subject(n_done, 'images', 'are')} already done.")
         elif n_stored := counts.rows - counts.missing_rows:
-            plan += f" {n_stored:,} of {counts.rows:,} rows are stored, and are used again."
-        if counts.incomplete_rows:
-            plan += f" {format_count(counts.incomplete_rows, 'stored rows')} only get interactions."
-        print(plan, flush=True)
+            sentences.append(
+                f"{n_stored:,} of {counts.rows:,} rows are stored, and are used again."
+            )
+        if n_incomplete := counts.incomplete_rows:
+            sentences.append(f"{format_count(n_incomplete, 'stored rows')} only get interactions.")
+        if sentences:
+            print(*sentences, flush=True)
         if isinstance(work.masking, FLAT_MASKINGS) and can_drop_tokens(work.model, work.players):
             print(TOKEN_DROP_HINT, flush=True)
 

@@ -72,7 +72,7 @@ def compute_and_report(settings: Settings) -> None:
     data = build_dataset(evaluation)
     n_images = sum(len(positions) for _, positions in itertools.islice(data.select_samples(), 1))
     print("Checking a few images ...", flush=True)
-    announcer = RunAnnouncer(data, is_local=options.cluster["address"] is None)
+    announcer = RunAnnouncer(is_local=options.cluster["address"] is None)
     is_new = not RunDir(options.out, CURVES).list_parts()
     session: RunSession | None = None
 

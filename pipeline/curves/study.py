@@ -39,6 +39,7 @@ from .analysis.metric_grid import GridCell
 from .analysis.paper_tables import PUBLISHED_COLUMNS
 from .analysis.summaries import OBJECTIVE_SPECIFIC_COLUMNS, GroupSummary, Summary
 from .evaluation import Evaluation
+from .report.assumptions import format_statement, state_table
 from .report.image_figure import build_tracker_samples
 from .report.interactions import (
     build_interaction_charts,
@@ -144,6 +145,7 @@ def _collect_texts(views: ResultViews) -> dict[str, str]:
     texts |= {f"{name}/verdict": " ".join(view.paragraphs) for name, view in views.sweeps.items()}
     for name, table in views.metric_tables.items():
         texts[f"{name}/protocol"] = describe_protocol(aggregate, table.grid)
+        texts[f"{name}/statement"] = format_statement(aggregate, table.grid)
         texts[f"{name}/legend"] = table.describe_display_records()
         texts[f"{name}/controls"] = table.describe_controls()
     return {name: text for name, text in texts.items() if text}
@@ -276,6 +278,8 @@ def _build_panels(
     for name, metric_table in views.metric_tables.items():
         panels[f"{name}/table"] = Panel("table", metric_table.list_display_records())
         panels[f"{name}/values"] = Panel("table", metric_table.list_records())
+        facts = state_table(views.aggregate, metric_table.grid).list_records()
+        panels[f"{name}/facts"] = Panel("table", facts)
     panels |= build_interaction_panels(views.aggregate, options.plugins, n_images)
     panels |= build_pair_panels(views.aggregate, options.plugins, n_images)
     for name, table in views.masking_tables.items():

@@ -46,12 +46,6 @@ class CheckBatch:
         """
         return self._build_questions(self.x_BCHW)
 
-    @property
-    def normalisation(self) -> Normalisation:
-        """The mean and std with which the model is configured."""
-        preprocessing = self.model.preprocessing
-        return tuple(preprocessing["mean"]), tuple(preprocessing["std"])
-
     def compute_logits(self, x_BCHW: Tensor) -> Tensor:
         """Run the model on one image at a time, so that even a large model fits into memory.
 

@@ -122,16 +122,10 @@ def _read_first_images(
 
 
 def _describe_model_and_images(report: CheckReport, batch: CheckBatch) -> None:
-    """Add the model's name, the number of images and the preprocessing to the facts."""
-    preprocessing = batch.model.preprocessing
-    size = " x ".join(map(str, preprocessing["input_size"]))
-    crop = f"crop {preprocessing['crop_pct']:g} {preprocessing['crop_mode']}"
-    mean, std = (" ".join(f"{value:.3f}" for value in values) for values in batch.normalisation)
+    """Add the model's name and the number of images to the facts."""
     report.facts |= {
         "model": f"{batch.model.name}, weights {batch.model.weights_hash[:8]}",
         "images": f"{len(batch.x_BCHW)}, {int((batch.labels_B >= 0).sum())} of them labelled",
-        "input": f"{size}, {preprocessing['interpolation']}, {crop}",
-        "mean, std": f"{mean}; {std}",
     }
 
 

@@ -76,7 +76,7 @@ def test_long_run_reports_a_preview_first(tmp_path, shared_ray):
         r"(so far: )?\d of 4 patches .* \(median of (\d+) images", process.stdout
     )
     assert (early, last) == (("so far: ", "8"), ("", "24"))
-    assert "24 images in" in process.stdout and process.stdout.count("Ranking 4 patches") == 1
+    assert "24 images in" in process.stdout and process.stdout.count("masking: 2 x 2 patches") == 1
 
 
 @pytest.mark.thorough

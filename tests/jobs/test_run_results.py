@@ -134,5 +134,5 @@ def test_a_vision_transformer_under_a_flat_fill_is_told_of_token_drop(
     settings = {"masking": masking, "curve_masking": masking, "players": PatchGrid(grid=grid)}
     work = build_curves_work(build_small_vit(), methods={"moxi": Fast()}, **settings)
     worklist = SimpleNamespace(work=work, counts=ScanCounts(), is_scanned=True)
-    RunAnnouncer(SimpleNamespace(name="pets"), is_local=False)(worklist)
+    RunAnnouncer(is_local=False)(worklist)
     assert ("masking=token_drop" in capsys.readouterr().out) == is_named

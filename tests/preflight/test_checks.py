@@ -62,7 +62,6 @@ def test_correctly_configured_model_gets_no_warning(resnet18, shard):
     assert report.facts["images"] == "8, 8 of them labelled"
     assert report.facts["classes"] == "1000; labels from 282 to 985"
     assert report.facts["features"] == "512 features, followed by a linear classifier"
-    assert report.facts["mean, std"] == "0.485 0.456 0.406; 0.229 0.224 0.225"
     assert "zero" in report.tables[0] and "as configured" in report.tables[1]
 
 

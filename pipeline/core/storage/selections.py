@@ -109,6 +109,8 @@ class Coverage:
         """Return a phrase such as "only 1 of 5 classes", or "" if the classes are unknown."""
         if not self.n_classes:
             return ""
+        if self.n_classes > 1 and self.n_classes == self.n_all_classes:
+            return f"all {self.n_classes:,} classes"
         if not self.n_all_classes:
             return "only 1 class" if self.n_classes == 1 else f"{self.n_classes:,} classes"
         return (
@@ -131,6 +133,20 @@ class UsedSelections(NamedTuple):
     slices: Sequence[str] = ()
     has_earlier_images: bool = False
     is_one_command: bool = False
+
+    def describe(self) -> str:
+        """Say how the images were chosen, as in "the first 8 images, of 3 of 5 classes"."""
+        phrases = []
+        for selection, coverage in self.coverages.items():
+            classes = coverage.describe_classes()
+            split = coverage.splits[0] if len(coverage.splits) == 1 else ""
+            details = [classes and f"of {classes}", split and f"all in the split {split}"]
+            phrases.append(", ".join(filter(None, [selection.describe(), *details])))
+        if self.slices:
+            phrases.append(
+                f"of these, the slice{'s' * (len(self.slices) > 1)} {join_words(self.slices)}"
+            )
+        return "; ".join(phrases)
 
     def list_caveats(self, *, is_one_split: bool = False) -> list[str]:
         """Say if the images pool selections or splits, or lack classes, and how to choose others.

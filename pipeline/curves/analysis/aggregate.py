@@ -101,6 +101,7 @@ class CurvesAggregate(TableAggregate):
     cell_rankings: list[Ranking]
     model_comparisons: list[ModelComparison]
     quantity: str
+    options: AggregationOptions
     failures: Failures
 
     @property
@@ -231,6 +232,7 @@ def aggregate_curves(
         cell_rankings=rank_in_cells(table.cells, weak, confidence),
         model_comparisons=compare_models(table.cells, interactions, pairs.row_shares, confidence),
         quantity=options.quantity,
+        options=options,
         failures=failures,
     )
 

@@ -7,13 +7,12 @@ from typing import NamedTuple, Self
 import numpy as np
 
 from ...analysis.statistics.means import count_distinct
-from ...core.storage.provenance import StoredSettings
 from ...core.storage.scope import list_join_gaps
 from ...core.storage.selections import UsedSelections
 from ...core.system.counts import format_count, join_words
+from ...studies.base.statement import describe_target
 from .comparison_groups import ScoredRows
 
-TARGET_NAMES = {"prediction": "the predicted class", "label": "the labelled class"}
 SUBSET_NOUNS = {"correct": "correctly classified images", "wrong": "misclassified images"}
 
 
@@ -54,7 +53,7 @@ class Subject(NamedTuple):
         return cls(
             models=join_words([scored_rows.names[name].model for name in fingerprints]),
             targets=join_words(
-                [_name_target(scored_rows.settings[name].stored) for name in fingerprints], "or"
+                [describe_target(scored_rows.settings[name].stored) for name in fingerprints], "or"
             ),
             images=images + "".join(f" ({caveat})" for caveat in caveats),
             selections=selections,
@@ -71,12 +70,6 @@ def format_image_range(counts: Sequence[int]) -> str:
     """Return "16 to 24 images", or "24 images" if all counts are equal."""
     fewest, most = min(counts), max(counts)
     return f"{fewest:,} to " * (fewest < most) + format_count(most, "images")
-
-
-def _name_target(stored: StoredSettings) -> str:
-    if stored.answer:
-        return f"its answer ({stored.answer['_target_'].rpartition('.')[2].lower()})"
-    return TARGET_NAMES.get(str(stored.target), f"the class {stored.target}")
 
 
 def _name_dataset(name: str) -> str:

@@ -12,6 +12,7 @@ from ...core.components.options import read_options
 from ...core.storage.provenance import ComponentSettings
 from ...core.system.counts import join_words
 from ...errors import UsageError
+from ...studies.base.statement import describe_fill
 from ..analysis.metric_grid import GridColumn, MetricGrid
 from ..analysis.row_settings import StoredMetric
 from .column_titles import (
@@ -21,15 +22,6 @@ from .column_titles import (
 )
 from .magnitudes import mark_magnitudes
 
-FILLS = {
-    "zero": "set to 0 after the normalisation",
-    "black": "set to black",
-    "mean": "set to the image's mean colour",
-    "blur": "blurred with a Gaussian of 11 pixels and a deviation of 5",
-    "rise_blur": "blurred as in the code of RISE",
-    "linear_imputation": "interpolated from the visible pixels, with noise, as in ROAD",
-    "token_drop": "removed from the sequence of tokens",
-}
 QUANTITIES = {
     "probability": "the probability of the explained class",
     "log_odds": "the log-odds of the explained class",
@@ -74,13 +66,6 @@ def describe_metrics(grid: MetricGrid) -> list[str]:
             "magnitudes, and not only on the order of its pixels."
         )
     return list(dict.fromkeys(sentences))
-
-
-def describe_fill(masking: str) -> str:
-    """Return what has happened to hidden pixels, as in "set to black"."""
-    name, _, arguments = masking.partition("(")
-    details = f" ({arguments.replace('=', ' ')}" if arguments else ""
-    return FILLS.get(masking, f"replaced with {name.replace('_', ' ')}{details}")
 
 
 def _describe_metric(columns: Sequence[GridColumn]) -> str:

@@ -6,44 +6,102 @@ from ...analysis.statistics.moments import MIN_UNITS
 from ...attribution.methods.base import MethodTraits, uses_masking
 from ...attribution.methods.gain_map import EXPONENTS
 from ...attribution.metrics.full_heatmaps import has_pooled_heatmap
+from ...core.facts import EXPLAINED_OUTPUTS
+from ...core.storage.provenance import StoredSettings
 from ...core.system.counts import join_words
+from ...studies.base.statement import (
+    DECODING_FACTS,
+    GEOMETRY_FACTS,
+    VALUE_FACTS,
+    NamedResult,
+    Statement,
+    describe_fill,
+    is_default,
+)
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.metric_grid import GridMethod, MetricGrid
-from .metric_sentences import describe_fill, describe_metrics
+from .assumptions import list_results, state_table
+from .further_settings import list_further_settings
+from .metric_sentences import describe_metrics
 
 
 def describe_protocol(aggregate: CurvesAggregate, grid: MetricGrid) -> str:
-    """State the data, the model, the masking, each metric and the statistics."""
+    """State the data, the model, its input, the masking, each metric and the statistics.
+
+    A second line lists the settings that the sentences leave out.
+    """
     names = [aggregate.styles.format_title(method.title) for method in grid.listed_methods]
+    results, statement = list_results(aggregate, grid), state_table(aggregate, grid)
+    stored = results[0].description.stored
+    software = f"Pixel Quorum {stored.versions.get('pixel-quorum', '')}"
     sentences = [
-        *_describe_setup(grid, names),
+        f"We evaluated {join_words(names)} on {grid.subject.images} with {software.strip()}.",
+        *_describe_images(grid, results),
+        *_describe_model(statement, stored),
+        *_describe_explanations(aggregate, grid, statement),
         *describe_metrics(grid),
         *_describe_readings(aggregate, grid),
         *_describe_statistics(grid, aggregate.confidence),
     ]
-    return " ".join(sentences)
+    settings = list_further_settings(results, aggregate.options, has_players=_has_players(grid))
+    return f"{' '.join(sentences)}\n{settings}"
 
 
-def _describe_setup(grid: MetricGrid, names: Sequence[str]) -> Iterator[str]:
-    column = next(column for column in grid.columns if column.cells)
-    assert column.settings is not None
-    labels, stored, subject = column.labels, column.settings.stored, grid.subject
-    summaries = [cell.summary for cell in column.cells.values()]
-    software = f"Pixel Quorum {stored.versions.get('pixel-quorum', '')}".strip()
-    yield f"We evaluated {join_words(names)} on {subject.images} with {software}."
+def _describe_images(grid: MetricGrid, results: Sequence[NamedResult]) -> Iterator[str]:
+    if chosen := grid.subject.selections.describe():
+        yield f"We selected {chosen}."
+    if any(result.description.stored.until.get("method") for result in results):
+        yield "A sequential test could end the run before the last of them."
+
+
+def _describe_model(statement: Statement, stored: StoredSettings) -> Iterator[str]:
+    """Say which network was run, and how a file became its input."""
+
+    def join_facts(*names: str) -> str:
+        return ", ".join(fact.text for fact in statement.select(*names))
+
     size = stored.preprocessing.get("input_size")
-    pixels = f" at {size[1]} x {size[2]} pixels" if size else ""
-    yield f"The model was {subject.models}{pixels}, and we explained {subject.targets}."
+    model = statement.model + (f" at {size[1]} x {size[2]} pixels" if size else "")
+    details = join_facts("arguments", "precision")
+    yield f"The model was {', '.join(filter(None, [model, details]))}."
+    steps = (*DECODING_FACTS, *GEOMETRY_FACTS, *VALUE_FACTS)
+    yield f"Each image became the input by these steps: {join_facts(*steps)}."
+    guessed: dict[str, list[str]] = {}
+    for name, fact in statement.facts.items():
+        if name in steps and fact.is_assumed and not is_default(fact):
+            guessed.setdefault(fact.origin, []).append(name)
+    for origin, names in guessed.items():
+        yield f"We assumed the {join_words(names)} from {origin}."
+    if {"output", "activation"} <= statement.facts.keys():
+        yield f"{join_facts('output').capitalize()}, and we applied {join_facts('activation')}."
+    if any(fact.value != "logits" for fact in statement.select("gradients")):
+        yield f"{join_facts('gradients').capitalize()}."
+
+
+def _describe_explanations(
+    aggregate: CurvesAggregate, grid: MetricGrid, statement: Statement
+) -> Iterator[str]:
+    """Say what the methods have explained, and what they have hidden for that."""
+    yield f"We explained {grid.subject.targets}."
+    by_output: dict[str, list[str]] = {}
+    masked: dict[str, list[str]] = {}
+    for method in grid.listed_methods:
+        name = aggregate.styles.format_title(method.title)
+        if row := next((cell.summary for cell in method.cells if cell.summary), None):
+            stored = aggregate.settings[row["fingerprint"]].stored
+            by_output.setdefault(stored.get_explained_output(row["fingerprint"]), []).append(name)
+            if uses_masking(method.component):
+                masked.setdefault(describe_fill(str(row["masking"])), []).append(name)
+    for output, names in by_output.items():
+        if output != "unknown":
+            yield f"{join_words(names)} explained {EXPLAINED_OUTPUTS[output]}."
+    summaries = [cell.summary for column in grid.columns for cell in column.cells.values()]
     if sources := sorted({row["order_model"] for row in summaries if row.get("order_model")}):
         yield f"Orders were taken from {' and '.join(sources)}."
-    if any(column.over for column in grid.columns) or any(map(_ranks_players, grid.methods)):
-        side = str(labels.players).removeprefix("grid")
-        players = f"{side} x {side} patches" if side.isdigit() else f"regions by {labels.players}"
-        yield f"Each image was divided into {players}."
-    methods = zip(names, grid.listed_methods, strict=True)
-    if masked := [name for name, method in methods if uses_masking(method.component)]:
-        fills = sorted({describe_fill(str(summary["masking"])) for summary in summaries})
-        yield f"For {join_words(masked)}, the hidden parts were {' or '.join(fills)}."
+    if _has_players(grid):
+        yield f"Each image was divided into {statement.facts['players'].text}."
+    for fill, names in masked.items():
+        yield f"For {join_words(names)}, the hidden parts were {fill}."
 
 
 def _describe_readings(aggregate: CurvesAggregate, grid: MetricGrid) -> Iterator[str]:
@@ -116,6 +174,11 @@ def _describe_statistics(grid: MetricGrid, confidence: float) -> Iterator[str]:
 
 def _describe_control(method: GridMethod) -> str:
     return MethodTraits(method.component).description or method.title
+
+
+def _has_players(grid: MetricGrid) -> bool:
+    """Check whether the division of the images matters to any value of a table."""
+    return any(column.over for column in grid.columns) or any(map(_ranks_players, grid.methods))
 
 
 def _ranks_players(method: GridMethod) -> bool:

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import compress
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -26,6 +27,7 @@ from ...studies.base import AggregationOptions
 from ..analysis import edits
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.summaries import GroupSummary, Summary
+from .assumptions import InputPicture, draw_input, state_table
 from .gallery_tiles import OrderGallery, build_tiles
 from .interactions import build_interaction_views, list_example_images
 from .method_pictures import PictureLine, draw_images_by_methods
@@ -82,8 +84,9 @@ def build_section(
             "mosaics": draw_mosaics_by_methods,
         }.items()
     }
+    protocols = _build_protocols(aggregate, gallery if n_gallery_images else None)
     return Section(
-        html=_render_html(views, options, n_images, gallery, pair_views, pictures),
+        html=_render_html(views, options, n_images, gallery, pair_views, pictures, protocols),
         models=list(dict.fromkeys(group.name.model for group in aggregate.groups)),
         datasets=list(dict.fromkeys(str(group.summary["dataset"]) for group in aggregate.groups)),
         run=run,
@@ -94,6 +97,30 @@ def build_section(
         n_mistakes=len(np.unique(stored_rows.image_N[stored_rows.correct_N == 0])),
         gallery_entries=gallery.iter_entries(gallery_rows, build_tiles, len(images)),
     )
+
+
+class _Protocol(NamedTuple):
+    """What the report says about one table's measurement. `facts` are a statement's records."""
+
+    label: str
+    paragraph: str
+    settings: str
+    facts: list[dict[str, str]]
+    picture: InputPicture | None
+
+
+def _build_protocols(aggregate: CurvesAggregate, gallery: Gallery | None) -> list[_Protocol]:
+    """Describe each table. A picture that an earlier table has shown is not repeated."""
+    protocols: list[_Protocol] = []
+    for number, grid in enumerate(aggregate.metric_grids):
+        paragraph, _, settings = describe_protocol(aggregate, grid).rpartition("\n")
+        picture = None
+        if gallery is not None and number < MAX_PICTURED_GRIDS:
+            picture = draw_input(aggregate, grid, gallery)
+        picture = None if picture in (x.picture for x in protocols) else picture
+        facts = state_table(aggregate, grid).list_records()
+        protocols.append(_Protocol(grid.label, paragraph, settings, facts, picture))
+    return protocols
 
 
 def _name_metric(curve: MeanCurve, styles: MethodStyles) -> MeanCurve:
@@ -146,6 +173,7 @@ def _render_html(
     gallery: Gallery,
     pair_views: Sequence[PairView],
     picture_lines: Mapping[str, Sequence[Sequence[PictureLine]]],
+    protocols: Sequence["_Protocol"],
 ) -> Markup:
     """Fill the template section.html."""
     aggregate, without_curve = views.aggregate, views.aggregate.curveless_fingerprints
@@ -173,7 +201,7 @@ def _render_html(
         has_curves=bool(curves),
         estimates_note=describe_estimates(curves),
         picture_lines=picture_lines,
-        protocols=[describe_protocol(aggregate, grid) for grid in aggregate.metric_grids],
+        protocols=protocols,
         edits_heading=edits.HEADING,
         edit_lines=edits.describe_edits(aggregate.edits),
         interactions=build_interaction_views(aggregate, gallery),

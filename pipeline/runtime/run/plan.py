@@ -96,6 +96,7 @@ class Plan:
             patches of libraries outlast their own run.
         code: The version of each of the user's functions and plugins, by its name.
         trials: The trials that decide whether stored rows are current, by their keys.
+        statement: What the run has said about its model, for a repetition that loads none.
     """
 
     subworks: tuple[PlannedSubwork, ...]
@@ -107,6 +108,7 @@ class Plan:
     follows_user_code: bool = False
     code: Mapping[str, CodeVersion] = field(default_factory=dict)
     trials: Mapping[str, PlannedTrial] = field(default_factory=dict)
+    statement: str = ""
 
     @cached_property
     def results(self) -> list[PlannedResult]:

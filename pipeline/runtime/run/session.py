@@ -19,7 +19,7 @@ from ...studies.base import registry
 from .driver_model import DriverModel
 from .errors import translate_write_errors
 from .outcome import Outcome, merge_outcomes
-from .plan import Plan, build_plan
+from .plan import Plan, PlannedSubwork, build_plan
 from .preview import Preview
 from .reuse.current_rows import CurrentRows
 from .reuse.fingerprint_cache import compute_cache_key, load_cached_plan, save_cached_plan
@@ -244,9 +244,8 @@ class RunSession(ExitStack):
         self.model.check_files(work)
         self.model.check_labels(settings, work)
         self._try_own_code(run, work, code, sites)
-        self._record_run(
-            run, [subwork.select_settings(run.settings) for subwork in work.subworks], work.data
-        )
+        statement = _format_statement(run, work)
+        self._record_run(run, work.subworks, work.data, statement)
         unranked = work
         run, work = self._settle_ranking(run, work)
         if work is not unranked:
@@ -255,7 +254,7 @@ class RunSession(ExitStack):
         inspector = Inspector(directory, work, code, options, sites)
         outcome = self._complete_work(run, self._open_rows(run, plan), inspector, selections)
         if outcome.failure is None:
-            save_cached_plan(run.directory, cache_key, plan)
+            save_cached_plan(run.directory, cache_key, replace(plan, statement=statement))
         return outcome
 
     def complete_step(
@@ -362,13 +361,17 @@ class RunSession(ExitStack):
         if trials.forget_overtaken():
             code.run_trials(trials, run.settings, work, sites)
 
-    def _record_run(self, run: _Run, subwork_settings: Sequence[Settings], data: Shards) -> None:
-        """Lock the run directory, and store the checked settings and a summary of the dataset."""
+    def _record_run(
+        self, run: _Run, subworks: "Sequence[Work | PlannedSubwork]", data: Shards, statement: str
+    ) -> None:
+        """Lock the run directory, store the checked settings, and say what the run assumes."""
+        subwork_settings = [subwork.select_settings(run.settings) for subwork in subworks]
         self.lock_run_directory(run.settings)
         is_helper = not run.study.record_scope
         self._locked.record_settings(subwork_settings, run.study.record, is_helper=is_helper)
-        if run.study.name == registry.MAIN_STUDY:
+        if statement:
             self._locked.announce_images(run.options, data, is_preview=run.is_preview)
+            self._display.announce_statement(statement, is_preview=run.is_preview)
         else:
             self._locked.announce_dataset(run.options, data, is_helper=is_helper)
 
@@ -394,9 +397,7 @@ class RunSession(ExitStack):
         self.lock_run_directory(run.settings)
         if (counts := self._open_rows(run, plan).count_if_finished(selections)) is None:
             return None
-        self._record_run(
-            run, [subwork.select_settings(run.settings) for subwork in plan.subworks], data
-        )
+        self._record_run(run, plan.subworks, data, plan.statement)
         self._announce_nothing_to_compute(run, counts.present)
         record_removed_shards(run.directory, data, run.options.dataset)
         scope = self._remember_request(run, plan, selections)
@@ -615,6 +616,14 @@ def _raise_early_end(outcome: Outcome) -> Outcome:
     if outcome.error is not None:
         raise outcome.error
     return outcome
+
+
+def _format_statement(run: _Run, work: "Work") -> str:
+    """Return the lines on the model, its input and the masking. Only the main job has them."""
+    from ...studies.base.statement import state_work
+
+    is_main_job = run.study.name == registry.MAIN_STUDY
+    return state_work(run.settings, work).format_text() if is_main_job else ""
 
 
 def _check_settings(run: _Run, work: "Work", sites: "Sites") -> None:

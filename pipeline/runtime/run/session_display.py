@@ -31,6 +31,7 @@ class SessionDisplay:
         self._status = self._status_before_run = Status(images=0)
         self._has_announced_step = False
         self._announced_devices = ""
+        self._statements: list[str] = []
 
     @contextmanager
     def count_afresh(self) -> Iterator[None]:
@@ -64,6 +65,15 @@ class SessionDisplay:
         if not (self._stage and self._has_announced_step):
             print(message, flush=True)
         self._has_announced_step |= bool(self._stage)
+
+    def announce_statement(self, statement: str, *, is_preview: bool) -> None:
+        """Print what a run assumes. A later run repeats only the headline and the changed lines."""
+        if statement in self._statements or (is_preview and self._statements):
+            return
+        headline, *lines = statement.splitlines()
+        known = self._statements[-1].splitlines() if self._statements else []
+        print(headline, *(line for line in lines if line not in known), sep="\n", flush=True)
+        self._statements.append(statement)
 
     def open_progress(self, out: str, study: str, devices: str) -> None:
         """Name the workers' devices if they have changed, and start the display if necessary."""
