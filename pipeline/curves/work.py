@@ -322,7 +322,7 @@ class CurvesWork(Explainer, Work):
                 opened.games[masking] = yield from opened.session.open_game(masking)
 
     def _lacks_interactions(self, method_name: str, stored_row: Row) -> bool:
-        """Check whether an earlier release has stored a search's order without its own values."""
+        """Check whether a search's order was stored without its own values."""
         return method_name in self.completed_methods and stored_row["own_value"] is None
 
     def _restore_row(self, method_name: str, stored_row: Row) -> OrderResult:

@@ -409,7 +409,7 @@ class _GridBuilder:
     def _has_curve(self, summary: Summary) -> bool:
         """Check whether a metric's value depends on the objective."""
         metric = self._rows.settings[summary["fingerprint"]].metric
-        # A plugin need not declare `has_curve`, and earlier releases did not store it.
+        # A plugin need not declare `has_curve`, and its rows may not record it.
         has_one_direction = summary["measure"] in (metric.directions or {})
         lacks_auc = summary["n"] and math.isnan(summary["auc_probability"])
         return metric.has_curve and not (lacks_auc and has_one_direction and not metric.own_class)

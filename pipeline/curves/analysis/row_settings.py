@@ -167,7 +167,7 @@ def _read_metric(
     stored: StoredSettings, label: str | None, directions: Directions | None, plugins: Sequence[str]
 ) -> tuple[str, StoredMetric]:
     """Return the identity and the description of the metric in some metadata."""
-    # The first releases had only the default metric, and did not store it.
+    # Rows that could not be migrated store no metric, and have the default one.
     is_implied = label in (None, DEFAULT_METRIC)
     settings = stored.judge or ({"_target_": Regions.component_id} if is_implied else {})
     package, *_, class_name = str(settings.get("_target_", ".")).split(".")
