@@ -126,7 +126,7 @@ def test_sigterm_ends_a_command_that_is_still_preparing(options, place, status):
         "file": [*RUN, "methods=[/data/slow_file.py:build]"],
         "network": [*RUN[:2], "model=module", "model.name=slow_network.build", RUN[-1]],
     }[place]
-    arguments += ["cluster.actors=0", f"out=/data/runs/{place}"]
+    arguments.append(f"out=/data/runs/{place}")
     with ENGINE.start(TAG, arguments, replace(options, env={"PYTHONPATH": "/data"})) as container:
         begun = options.volume / f"{place}.begun"
         wait_until(lambda: begun.exists() or container.poll() is not None)

@@ -233,17 +233,18 @@ class RunSession(ExitStack):
 
         from .reuse.inspection import Inspector  # It imports PyTorch.
 
-        work = registry.build_work(run.study.name, settings, model=self.model.load(settings))
-        if (level := work.data.class_level) is not None:
-            # The recorded settings must give the same labels to commands that load no model.
-            dataset_settings = {**options.dataset, "class_level": level}
-            run = run._replace(settings={**settings, "dataset": dataset_settings})
-        sites = self._open_sites(run, work)
-        _check_settings(run, work, sites)
-        selections = select_samples(work, options.dataset)
-        self.model.check_files(work)
-        self.model.check_labels(settings, work)
-        self._try_own_code(run, work, code, sites)
+        with self.stop.interrupt_preparation():
+            work = registry.build_work(run.study.name, settings, model=self.model.load(settings))
+            if (level := work.data.class_level) is not None:
+                # The recorded settings must give the same labels to commands that load no model.
+                dataset_settings = {**options.dataset, "class_level": level}
+                run = run._replace(settings={**settings, "dataset": dataset_settings})
+            sites = self._open_sites(run, work)
+            _check_settings(run, work, sites)
+            selections = select_samples(work, options.dataset)
+            self.model.check_files(work)
+            self.model.check_labels(settings, work)
+            self._try_own_code(run, work, code, sites)
         statement = _format_statement(run, work)
         self._record_run(run, work.subworks, work.data, statement)
         unranked = work
@@ -309,7 +310,8 @@ class RunSession(ExitStack):
             has_parts = bool(self.study.open_directory(options.out).list_parts())
         if options.uses_embedded_ray and not has_parts:
             wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
-        return self.model.load(settings)
+        with self.stop.interrupt_preparation():
+            return self.model.load(settings)
 
     def lock_run_directory(self, settings: Settings) -> None:
         """Acquire the lock of a run's directory, and release the lock of any other directory."""
@@ -319,9 +321,10 @@ class RunSession(ExitStack):
         directory = self.study.open_directory(options.out)
         self._directory_stack.close()
         self._locked_out = ""
-        self._locked = self._directory_stack.enter_context(
-            LockedDirectory(directory, options.lock.wait_s, is_last_command=self.study.record_scope)
-        )
+        is_last_command = self.study.record_scope
+        locked = LockedDirectory(directory, options.lock.wait_s, is_last_command=is_last_command)
+        with self.stop.interrupt_preparation():
+            self._locked = self._directory_stack.enter_context(locked)
         self._locked_out = options.out
         self._directory_stack.enter_context(self._display.count_afresh())
 
