@@ -5,9 +5,8 @@
     python -m benchmarks.whole_job /data/imagenet-val --images 30 --metric rise
 
 Both sides compute Grad-CAM, saliency and input x gradient for the predicted class of ResNet-18, and
-the insertion and the deletion curve of each, over 49 patches or in RISE's 224 steps. Each side runs
-twice: with whole curves, and with a few points, which are `curve_points` or fixed steps of Quantus.
-With a few points, ours also runs without Ray.
+the insertion and the deletion curve of each, over 49 patches or in RISE's 224 steps.
+`benchmarks.whole_job.estimates` times the same job with `curve_points`.
 
 Each run is a new process that may use all cores, so run nothing else meanwhile. Ours is
 `pixel-quorum run`, including Ray and the report, at its default settings. The peer is one process,

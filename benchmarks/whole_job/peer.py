@@ -1,10 +1,12 @@
 """The job with Captum and Quantus, which shares no code with the library."""
 
+import argparse
+import copy
 import json
 import math
-import sys
-from collections.abc import Iterator
-from itertools import islice
+import time
+from collections.abc import Iterator, Sequence
+from itertools import islice, pairwise
 from pathlib import Path
 from typing import Any
 
@@ -13,8 +15,8 @@ import timm
 import torch
 import webdataset
 from torch import Tensor, nn
-from torch.fx.experimental.optimization import fuse
 from torch.nn.functional import avg_pool2d, interpolate
+from torch.nn.utils import fuse_conv_bn_eval
 from torchvision.transforms.functional import gaussian_blur
 
 MODEL = "resnet18.a1_in1k"
@@ -34,18 +36,31 @@ def read_batches(data: Path, n_images: int, model: nn.Module) -> Iterator[tuple[
         yield [sample["__key__"] for sample in batch], torch.stack(images)
 
 
-def compute_heatmaps(model: nn.Module, x_BCHW: Tensor, target_B: Tensor) -> dict[str, Tensor]:
-    """Return Captum's heatmaps (B, 1, H, W) by the name of our method."""
+def fold_batch_norms(model: nn.Module) -> nn.Module:
+    """Return a copy in which each batch norm is part of the convolution before it."""
+    folded = copy.deepcopy(model)
+    for module in list(folded.modules()):
+        for (conv_name, conv), (norm_name, norm) in pairwise(list(module.named_children())):
+            if isinstance(conv, nn.Conv2d) and isinstance(norm, nn.BatchNorm2d):
+                setattr(module, conv_name, fuse_conv_bn_eval(conv, norm))
+                setattr(module, norm_name, getattr(norm, "act", nn.Identity()))  # As timm has it.
+    x_BCHW = torch.randn(1, 3, SIDE, SIDE)
+    torch.testing.assert_close(folded(x_BCHW), model(x_BCHW), atol=1e-3, rtol=1e-3)
+    return folded.to(memory_format=torch.channels_last)
+
+
+def compute_heatmap(method: str, model: nn.Module, x_BCHW: Tensor, target_B: Tensor) -> Tensor:
+    """Return Captum's heatmaps (B, 1, H, W) for one of `METHODS`."""
     from captum.attr import InputXGradient, LayerGradCam, Saliency
 
+    if method == "gradcam":
+        layer = model.get_submodule("layer4" if hasattr(model, "layer4") else "blocks")
+        cam_B1hw = LayerGradCam(model, layer).attribute(x_BCHW, target_B, relu_attributions=True)
+        return interpolate(cam_B1hw, x_BCHW.shape[2:], mode="bilinear")
     x_BCHW = x_BCHW.clone().requires_grad_()
-    layer = model.get_submodule("layer4")
-    cam_B1hw = LayerGradCam(model, layer).attribute(x_BCHW, target_B, relu_attributions=True)
-    return {
-        "gradcam": interpolate(cam_B1hw, x_BCHW.shape[2:], mode="bilinear"),
-        "saliency": Saliency(model).attribute(x_BCHW, target_B).amax(1, keepdim=True),
-        "input_x_gradient": InputXGradient(model).attribute(x_BCHW, target_B).sum(1, keepdim=True),
-    }
+    if method == "saliency":
+        return Saliency(model).attribute(x_BCHW, target_B).amax(1, keepdim=True)
+    return InputXGradient(model).attribute(x_BCHW, target_B).sum(1, keepdim=True)
 
 
 def rank_cells(heat_B1HW: Tensor, side: int) -> np.ndarray:
@@ -79,20 +94,31 @@ def build_metric(pixels_in_step: int, fill_BCHW: Tensor | None) -> Any:
     )
 
 
-def run_peer(data: Path, n_images: int, metric_name: str, n_steps: int, result: Path) -> None:
-    """Write the AUC of each method, objective and image, as Captum and Quantus give it."""
-    plain = timm.create_model(MODEL, pretrained=True).eval().to(memory_format=torch.channels_last)
-    fused = fuse(plain).eval().to(memory_format=torch.channels_last)
+def run_peer(
+    data: Path, n_images: int, metric_name: str, n_steps: int, model: str, methods: Sequence[str]
+) -> dict[str, Any]:
+    """Return each image's AUC and the mean curve, by method and objective, and their CPU time.
+
+    That time leaves out the imports and the loading of the model.
+    """
+    import captum.attr  # noqa: F401
+    import quantus  # noqa: F401
+
+    plain = timm.create_model(model, pretrained=True).eval().to(memory_format=torch.channels_last)
+    fused = fold_batch_norms(plain)
+    started_at = time.process_time()
     is_rise = metric_name == "rise"
     whole_steps = WHOLE_STEPS[metric_name]
     pixels_in_step = math.ceil(whole_steps / n_steps) * SIDE**2 // whole_steps
     fraction_G = np.append(np.arange(0, SIDE**2, pixels_in_step) / SIDE**2, 1)
     aucs: dict[str, dict[str, float]] = {}
+    curves: dict[str, list[np.ndarray]] = {}
     for keys, x_BCHW in read_batches(data, n_images, plain):
         with torch.no_grad():
             whole_B, target_B = fused(x_BCHW).softmax(1).max(1)
         blurred_BCHW = gaussian_blur(x_BCHW, [11, 11], [5.0, 5.0]) if is_rise else None
-        for method, heat_B1HW in compute_heatmaps(plain, x_BCHW, target_B).items():
+        for method in methods:
+            heat_B1HW = compute_heatmap(method, plain, x_BCHW, target_B)
             rank_B1HW = rank_cells(heat_B1HW, 1 if is_rise else PATCH_SIDE)
             # Quantus only deletes. Deleting the least important first gives insertion backwards.
             for objective, a_B1HW, fill_BCHW in (
@@ -101,12 +127,26 @@ def run_peer(data: Path, n_images: int, metric_name: str, n_steps: int, result: 
             ):
                 metric = build_metric(pixels_in_step, fill_BCHW)
                 points = metric(fused, x_BCHW.numpy(), target_B.numpy(), a_B1HW, device="cpu")
-                auc_B = np.trapezoid(np.column_stack([whole_B.numpy(), points]), fraction_G)
-                by_key = aucs.setdefault(f"{method} {objective}", {})
-                by_key.update(zip(keys, auc_B.tolist(), strict=True))
-    result.write_text(json.dumps(aucs), encoding="utf-8")
+                name, y_BG = f"{method} {objective}", np.column_stack([whole_B.numpy(), points])
+                auc_B = np.trapezoid(y_BG, fraction_G)
+                aucs.setdefault(name, {}).update(zip(keys, auc_B.tolist(), strict=True))
+                curves.setdefault(name, []).extend(y_BG)
+    means = {name: np.mean(own, 0).tolist() for name, own in curves.items()}
+    return {"aucs": aucs, "curves": means, "work_cpu_s": time.process_time() - started_at}
+
+
+def main() -> None:
+    """Write the result of `run_peer` as JSON."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    for name, convert in {"data": Path, "images": int, "metric": str, "steps": int}.items():
+        parser.add_argument(name, type=convert)
+    parser.add_argument("result", type=Path)
+    parser.add_argument("--model", default=MODEL)
+    parser.add_argument("--methods", nargs="+", choices=METHODS, default=METHODS)
+    x = parser.parse_args()
+    result = run_peer(x.data, x.images, x.metric, x.steps, x.model, x.methods)
+    x.result.write_text(json.dumps(result), encoding="utf-8")
 
 
 if __name__ == "__main__":
-    data, images, metric_name, steps, result = sys.argv[1:]
-    run_peer(Path(data), int(images), metric_name, int(steps), Path(result))
+    main()
