@@ -148,7 +148,7 @@ class RunSession(ExitStack):
         images: The number of images of all runs together, if the first run has only some of them.
         on_scope: Called with the requested rows of each run when it ends, even with an error.
         record_scope: Whether the runs become the directory's last command, which `rows=last` shows.
-        complete_rows: Whether the rows of earlier releases get the columns that they lack.
+        complete_rows: Whether stored rows get the required columns that they lack.
         advises: Whether a long run names the settings that would shorten it.
 
     Attributes:
