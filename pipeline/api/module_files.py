@@ -16,6 +16,7 @@ from ..errors import UsageError
 from ..models import OutputKind
 from ..models.layers import get_module_device, get_module_dtype, make_example_image
 from ..models.loading import hash_weights
+from ..models.logits_adapter import restore_softmax
 from ..models.outputs import expand_binary_logit
 from ..models.pickled_network import IMAGENET_ATTRIBUTE, copy_module, name_module, save_module
 from ..models.saved_program import PROGRAM_PLUGIN
@@ -102,7 +103,7 @@ def save_for_workers(
         setattr(copy, IMAGENET_ATTRIBUTE, True)
     with try_out_module(module):
         example_1CHW = place_inputs(make_example_image(size), module)
-        outputs = _format_outputs(adapted, example_1CHW)
+        outputs = _format_outputs(restore_softmax(adapted), example_1CHW)
         name = name_module(copy, class_names, outputs)
         code = compute_fingerprint([name, _describe_lasting_state(module, adapted, example_1CHW)])
     if keeps_rows_without_code(module, directory / f"{name}.pickle", code):

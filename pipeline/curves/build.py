@@ -16,7 +16,7 @@ from ..attribution.metrics import Metric
 from ..attribution.metrics.estimated import apply_curve_points
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.regions import Regions
-from ..core.compat.corrections import describe_corrections
+from ..core.compat.corrections import describe_corrections, describe_for_model
 from ..core.compat.player_maps import wrap_metric
 from ..core.components import (
     build_component,
@@ -148,7 +148,7 @@ def _prepare_subworks(
         identity | describe_donors(donor_pool, masking),
         search_components,
         methods,
-        partial(describe_component, model=model),
+        partial(describe_for_model, model=model),
     )
     names = {"model": model.name, "weights": model.weights_hash[:8]}
     names["ranking_precision"] = model.ranking

@@ -190,14 +190,16 @@ def check_players_transferable(
     if PlayersTraits(players).alike:
         return
     # Stored players only need the same crop. Recomputed players even depend on the interpolation.
-    for key in CROP_KEYS if must_store_regions(players) else GEOMETRY_KEYS:
-        source_value = _format_setting_value(source_geometry[key])
+    keys = CROP_KEYS if must_store_regions(players) else GEOMETRY_KEYS
+    source_values = {key: _format_setting_value(source_geometry[key]) for key in keys}
+    for key, source_value in source_values.items():
         current_value = _format_setting_value(model.preprocessing[key])
         if source_value != current_value:
+            # One key can change the default of another, so the advice gives all of them.
+            settings = " ".join(f"model.preprocessing.{x}={source_values[x]}" for x in keys)
             raise UsageError(
                 f"orders={source_run}: These players depend on the model's input, and {key} is "
-                f"{source_value} there, {current_value} here. "
-                f"Set model.preprocessing.{key}={source_value}."
+                f"{source_value} there, {current_value} here. Set {settings}."
             )
 
 

@@ -1,6 +1,6 @@
 """The user's methods, metrics and network, as the subjects of trials."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
@@ -37,6 +37,7 @@ from ..inference.masking.zero import Zero
 from ..inference.players import View
 from ..models import Model
 from ..models.library_patches import list_library_patches
+from ..models.logits_adapter import restore_softmax
 from ..studies.base.work import build_methods
 from ..studies.base.work.fingerprints import get_architecture_name, select_model_identity
 from ..studies.base.work.reference import TOLERANCES, compute_outputs
@@ -219,7 +220,9 @@ class NetworkSubject(Subject):
         _, game = _run(self, _open_game(self.model, image, Zero()))
         pair_BCHW = torch.stack([image.image_CHW, image.image_CHW * (image.regions_HW % 2)])
         with torch.inference_mode():
-            logits_BK = self.model.logits(pair_BCHW.to(self.model.device, self.model.dtype))
+            logits_BK = _get_whole_pass(self.model)(
+                pair_BCHW.to(self.model.device, self.model.dtype)
+            )
         return TrialResult(sketch_values(logits_BK), _with_unit(float(game.ends.value_C[1])))
 
     def read_row(self, row: Mapping[str, Any]) -> Tensor | None:
@@ -238,8 +241,13 @@ class GradientSubject(Subject):
     def compute(self, image: TrialImage) -> TrialResult:
         """Return the gradient of the input, which is 0 if the network passes none back."""
         image_1CHW = image.image_CHW[None].to(self.model.device, self.model.dtype)
-        gradients = compute_outputs(self.model.logits, image_1CHW).gradients_BCHW
+        gradients = compute_outputs(_get_whole_pass(self.model), image_1CHW).gradients_BCHW
         return TrialResult(sketch_values(torch.zeros(1) if gradients is None else gradients))
+
+
+def _get_whole_pass(model: Model) -> Callable[[Tensor], Tensor]:
+    """Return the function from images to logits, or to log-probabilities after a final softmax."""
+    return restore_softmax(model.module) if model.skips_softmax else model.logits
 
 
 def _is_users(method: Method) -> bool:

@@ -19,7 +19,7 @@ from ..core.system.error_messages import format_one_line
 from ..errors import UsageError
 from .customisation import is_customised
 from .layers import replace_submodule, watch_outputs
-from .logits_adapter import LogitsOf, OutputStep
+from .logits_adapter import LogitsOf, OutputStep, restore_softmax
 
 logger = logging.getLogger(__name__)
 
@@ -116,6 +116,12 @@ def split_classifier(module: nn.Module, x_BCHW: Tensor, min_classes: int = 2) ->
     """
     unsplit = BodyAndHead(module, nn.Identity())
     logits_BK = compute_logits(module, x_BCHW, min_classes)
+    if (whole := restore_softmax(module)) is not module:
+        body, head = split_classifier(whole, x_BCHW, min_classes)
+        if not isinstance(head, ActivatedHead):
+            return unsplit
+        parts = BodyAndHead(body, ActivatedHead(head.linear, ()))
+        return parts if are_logits_close(parts.head(body(x_BCHW)), logits_BK) else unsplit
     head_path = find_classifier_path(module)
     if head_path is None:
         return unsplit

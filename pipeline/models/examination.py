@@ -18,8 +18,9 @@ from ..core.components.user_code.debugging import locate_own_lines
 from ..core.system.devices import is_out_of_memory
 from ..core.system.error_messages import end_sentence, format_one_line
 from ..errors import RunError, UsageError
+from .final_softmax import ends_in_softmax
 from .layers import get_module_device, get_module_dtype
-from .logits_adapter import LogitsOf, OutputStep
+from .logits_adapter import LogitsOf, OutputStep, skip_softmax
 from .loose_state import DEVICE_ERROR_PATTERN, describe_device_error
 from .outputs import (
     build_logits_selector,
@@ -107,7 +108,10 @@ def examine_network(
     steps = find_steps_to_logits(trial.first_output, trial.run_image, network, output)
     if output is None or expand_binary_logit in steps:
         output = "softmax"
-    return trial.build_consistent_module(steps), output
+    module = trial.build_consistent_module(steps)
+    if output == "softmax" and ends_in_softmax(trial.first_output):
+        module = trial.skip_final_softmax(module)
+    return module, output
 
 
 @torch.no_grad()
@@ -208,6 +212,21 @@ class _NetworkTrial:
                 "cannot be explained. Switch off any dropout or noise that is active in eval mode."
             )
         return module
+
+    @torch.no_grad()
+    def skip_final_softmax(self, module: nn.Module) -> nn.Module:
+        """Return a module that gives the logits before the softmax, or `module` if that fails."""
+        skipping = skip_softmax(module, self._select_output, self.first_output.numel())
+        for x_BCHW in (self._images_ICHW[:1], self._images_ICHW):
+            try:
+                logits_BK = skipping(x_BCHW.clone())
+            except RuntimeError as error:
+                if is_out_of_memory(error):
+                    raise
+                return module
+            if not _is_close(logits_BK.softmax(1), module(x_BCHW.clone()).softmax(1)):
+                return module
+        return skipping
 
     def _run_with_first_working_dtype(self) -> Any:
         """Return the raw output for the first image, and remember the input dtype that worked.

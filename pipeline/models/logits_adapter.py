@@ -1,11 +1,15 @@
 """Adapt a network with unusual inputs or outputs, so that it maps a batch of images to logits."""
 
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 from torch.utils._pytree import tree_leaves, tree_map_only
+
+from .final_softmax import SoftmaxRecorder
+from .layers import copy_shallowly
 
 OutputStep = Callable[[Any], Any]
 """One step from a network's output towards logits, such as selecting a key or taking the log."""
@@ -25,7 +29,14 @@ class LogitsOf(nn.Module):
         detach_input: Whether to detach the images, for a network that passes no gradient back.
         input_dtype: The dtype of the network's input, if it differs from that of the weights.
         needs_gradients: Whether the forward pass fails without them, as when it hooks a tensor.
+
+    Attributes:
+        softmax_width: The number of classes if the input of the network's final softmax replaces
+            the result of `steps`, and otherwise 0. See `skip_softmax`.
     """
+
+    softmax_width = 0
+    _wraps_only_to_skip = False
 
     def __init__(
         self,
@@ -70,15 +81,38 @@ class LogitsOf(nn.Module):
             x_BCHW = x_BCHW.to(copy=True, memory_format=torch.contiguous_format)
         if self.input_dtype is not None:
             x_BCHW = x_BCHW.to(self.input_dtype)
-        output = self.network(x_BCHW)
+        recorder = SoftmaxRecorder(self.softmax_width) if self.softmax_width else None
+        with recorder or nullcontext():
+            output = self.network(x_BCHW)
         if self.needs_gradients:
             _detach_stored_tensors(self.network)
+        if recorder is not None:
+            return recorder.collect_logits(len(x_BCHW))
         for step in self.steps:
             output = step(output)
         if output.ndim == 4 and min(output.shape[2:]) > 1:
             return output
         # Some networks return (B, K, 1, 1), or (K,) for a single image.
         return output.reshape(len(x_BCHW), -1)
+
+
+def skip_softmax(module: nn.Module, select_output: OutputStep, n_classes: int) -> LogitsOf:
+    """Return an adapter that gives the logits before the final softmax of an adapted network."""
+    is_adapter = isinstance(module, LogitsOf)
+    adapter = copy_shallowly(module) if is_adapter else LogitsOf(module, [select_output])
+    adapter.softmax_width, adapter._wraps_only_to_skip = n_classes, not is_adapter
+    return adapter
+
+
+def restore_softmax(module: nn.Module) -> nn.Module:
+    """Undo `skip_softmax`, so that the result gives log-probabilities. Other modules stay."""
+    if not (isinstance(module, LogitsOf) and module.softmax_width):
+        return module
+    if module._wraps_only_to_skip:
+        return module.network
+    adapter = copy_shallowly(module)
+    adapter.softmax_width = 0
+    return adapter
 
 
 def _detach_stored_tensors(network: nn.Module) -> None:

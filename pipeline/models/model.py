@@ -146,7 +146,12 @@ class Model:
         if isinstance(self.module, QuestionNetwork):
             return facts
         source = self.sources.get(OUTPUT_KEY)
-        return facts | describe_output(self.unmerged_module, self.output, source)
+        return facts | describe_output(self.module, self.output, source, self._example_logits_1K)
+
+    @property
+    def skips_softmax(self) -> bool:
+        """Whether the network ends in a softmax, and the logits are read before it."""
+        return isinstance(self.module, LogitsOf) and self.module.softmax_width > 0
 
     def normalise(self, colour: float) -> Tensor:
         """Convert a grey level to the model's normalised pixel values.
@@ -308,9 +313,14 @@ class Model:
     @cached_property
     def n_classes(self) -> int:
         """The number of logits, measured with one forward pass."""
+        return self._example_logits_1K.shape[1]
+
+    @cached_property
+    def _example_logits_1K(self) -> Tensor:
+        """The logits of a fixed random input."""
         x_1CHW = self._make_example_image()
         with torch.inference_mode():
-            return self.logits(x_1CHW).shape[1]
+            return self.logits(x_1CHW)
 
     @cached_property
     def n_features(self) -> int:

@@ -21,6 +21,11 @@ IMAGENET_DEFAULTS = Source("assumed", "the defaults for ImageNet")
 OWN_SIZE_DEFAULTS = Source("assumed", "the defaults for a network with its own input size")
 
 
+def has_default_crop(sources: Mapping[str, Source]) -> bool:
+    """Check whether a model's crop would follow a change of its size, or of the other crop key."""
+    return sources.get("crop_pct") in (IMAGENET_DEFAULTS, OWN_SIZE_DEFAULTS)
+
+
 def remove_imagenet_crop(
     config: Mapping[str, Any], sources: Mapping[str, Source]
 ) -> tuple[dict[str, Any], dict[str, Source]]:

@@ -135,7 +135,8 @@ class ImagePreprocessor(Compose):
         if key in preprocessing and len(preprocessing[key]) not in (1, self.channels):
             raise UsageError(
                 f"model.preprocessing.{key} has {len(preprocessing[key])} values, but the model "
-                f"reads {self.channels} channels. Give one value per channel."
+                f"reads {self.channels} channels. Give one value per channel in "
+                "model.preprocessing.mean and model.preprocessing.std."
             )
         return torch.tensor(preprocessing.get(key, default)).expand(self.channels)[:, None, None]
 

@@ -2,7 +2,8 @@
 
 from collections.abc import Collection, Mapping
 
-from torch import nn
+import torch
+from torch import Tensor, nn
 
 from ..core.facts import GIVEN, Fact, Source
 from .logits_adapter import LogitsOf
@@ -44,24 +45,33 @@ def assign_sources(
 
 
 def describe_output(
-    module: nn.Module, output: OutputKind, source: Source | None
+    module: nn.Module, output: OutputKind, source: Source | None, logits_1K: Tensor
 ) -> dict[str, Fact]:
     """Describe what a classifier returns, how that becomes a probability, and its gradients.
 
-    `module` is a result of `examine_network`, and `source` says who has chosen `output`.
+    `module` is a result of `examine_network`, and `logits_1K` is its output for any image. `source`
+    says who has chosen `output`.
     """
     steps = module.steps if isinstance(module, LogitsOf) else ()
-    is_converted = invert_softmax in steps or invert_sigmoid in steps
-    returned = "probabilities" if is_converted else "logits"
-    if output == "scalar":
-        returned = "a number"
+    skips_softmax = isinstance(module, LogitsOf) and module.softmax_width > 0
     activation = "binary" if expand_binary_logit in steps else output
+    tolerance = max(1e-5, torch.finfo(logits_1K.dtype).eps) if logits_1K.is_floating_point() else 0
+    is_normalised = activation == "softmax" and abs(logits_1K.float().logsumexp(1)) < tolerance
+
+    returned = "a number" if output == "scalar" else "logits"
+    if invert_softmax in steps or invert_sigmoid in steps:
+        returned = "probabilities"
+    elif skips_softmax or is_normalised:
+        returned = "log-probabilities"
     if source is None or source.kind == "assumed":
-        source = _NETWORK if is_converted else _DEFAULT_OUTPUT
+        source = _NETWORK if returned.endswith("probabilities") else _DEFAULT_OUTPUT
+
     gradients, gradients_text = "logits", "gradients follow the logits"
     if getattr(module, "detach_input", False):
         gradients, gradients_text = None, "the network passes no gradients back"
-    elif invert_softmax in steps:
+    elif skips_softmax:
+        gradients_text += " before the softmax"
+    elif invert_softmax in steps or is_normalised:
         gradients = "log_probabilities"
         gradients_text = "gradients pass through the softmax, and follow the log-probabilities"
 

@@ -19,6 +19,7 @@ from ..data.classes.class_matching import (
 from ..data.shards import Shards
 from ..errors import UsageError
 from ..models import Model
+from ..models.own_preprocessing import has_default_crop
 from ..models.recorded_options import RecordedOptions, format_options
 from ..models.weight_files.remote_files import fetch_checkpoint, localise_model_files
 from ..models.weight_files.weights import split_source
@@ -92,7 +93,10 @@ def match_baseline(
         key: value for key, value in expected.items() if key not in given and own.get(key) != value
     }
     if kept:
-        model_settings["preprocessing"] = {**given, **kept}
+        crop = {}
+        if has_default_crop(model.sources) and kept.keys() & {"input_size", "crop_pct"}:
+            crop = {key: expected[key] for key in ("crop_pct", "crop_mode")}
+        model_settings["preprocessing"] = {**crop, **given, **kept}
         model = replace(model, preprocessing=model.preprocessing | kept)
     checked = {**settings, **matched, "label_check": label_check}
     notes = _check_against_labels(checked, model, baseline) if baseline.are_classes else []

@@ -28,7 +28,7 @@ CODE = re.findall(r"```python\n(.*?)```", (ROOT / "docs/own-method.md").read_tex
 @pytest.mark.parametrize(
     ("name", "functions"),
     [
-        ("resnet18.tv_in1k", ["ours", "cam", "smooth", "relevance"]),
+        ("resnet18", ["ours", "cam", "smooth", "relevance"]),
         ("vit_tiny_patch16_224", ["smooth"]),
     ],
 )
@@ -39,12 +39,6 @@ def test_a_run_gives_the_heatmaps_of_a_plain_call(
         network = timm.create_model(name, pretrained=True).eval()
     transform = timm.data.create_transform(**timm.data.resolve_model_data_config(network))
     monkeypatch.chdir(tmp_path)
-    model = [f"model={name}"]
-    if "relevance" in functions:  # zennit's canonizer knows only the blocks of torchvision.
-        torch.save(weights := network.state_dict(), "weights.pth")
-        network = torchvision.models.resnet18().eval()
-        network.load_state_dict(weights)
-        model = ["model=torchvision", "model.name=resnet18", "model.weights=weights.pth"]
     (tmp_path / "mine.py").write_text("\n".join(CODE))
     (tmp_path / "photos").mkdir()
     for key, content in zip("ab", photographs.values(), strict=False):
@@ -52,7 +46,7 @@ def test_a_run_gives_the_heatmaps_of_a_plain_call(
 
     def evaluate(out, *methods):
         settings = ("players.grid=2", f"methods=[{','.join(methods)}]", f"out={out}")
-        assert run_job_inline("evaluate", "photos", *model, *settings) == 0
+        assert run_job_inline("evaluate", "photos", f"model={name}", *settings) == 0
         return pq.read_table(f"{out}/results").drop_columns("seconds").to_pylist()
 
     rows = evaluate("with", *(f"mine.py:{x}" for x in functions), "gradcam", "saliency")
@@ -75,3 +69,21 @@ def test_a_run_gives_the_heatmaps_of_a_plain_call(
         expected_hw = torch.nn.functional.avg_pool2d(heat_1HW, 4)[0]
         stored_hw = decode_heatmap(row["heat"])
         assert np.corrcoef(stored_hw.flatten(), expected_hw.flatten())[0, 1] > 0.9999
+
+
+@pytest.mark.thorough
+def test_the_function_for_zennit_gives_the_relevance_of_the_network_that_zennit_knows(one_thread):
+    from zennit.attribution import Gradient
+    from zennit.composites import EpsilonPlusFlat
+    from zennit.torchvision import ResNetCanonizer
+
+    with skip_without_hub():
+        network = timm.create_model("resnet18.a1_in1k", pretrained=True).eval()
+    known = torchvision.models.resnet18().eval()
+    known.load_state_dict(network.state_dict())
+    images = torch.randn(1, 3, 64, 64, generator=torch.Generator().manual_seed(0))
+    with Gradient(known, EpsilonPlusFlat(canonizers=[ResNetCanonizer()])) as explainer:
+        _, expected = explainer(images, torch.eye(1000)[[7]])
+    exec("\n".join(CODE), functions := {})
+    relevance = functions["relevance"](network, images, torch.tensor([7]))
+    torch.testing.assert_close(relevance, expected)

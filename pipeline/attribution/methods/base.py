@@ -89,6 +89,7 @@ class Method(Protocol):
     - `scored`: False if its attributions have no `scores_N`. The default is True.
     - `explains`: the output that it explains, such as `logit`, `log_odds` or `probability`. The
       default is its setting `read`, or else `unknown`.
+    - `reads_logits`: True if it depends on the logits themselves, but explains another output.
     - `usual_forwards(n_players)`: the typical number of forward passes. A run then plans with this
       number instead of the upper bound from `most_forwards`.
     - `compares_many_candidates`: False if a search gains nothing from a fast copy of the model.
@@ -153,6 +154,7 @@ class MethodTraits(Traits):
     scored = Trait(True)
     explains = Trait[str | None](None)
     read = Trait[Any](None)
+    reads_logits = Trait(False)
     usual_forwards = Trait[Callable[[int], int] | None](None)
     compares_many_candidates = Trait[bool | None](None)
     has_separate_orders = Trait[bool | None](None)

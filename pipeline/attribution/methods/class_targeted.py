@@ -42,6 +42,7 @@ class ClassTargeted(Component):
 
     component_id: ClassVar[str] = "pipeline.methods.class_targeted.ClassTargeted"
     explains = "log_odds"
+    reads_logits = True
 
     searches = True
     scored = False

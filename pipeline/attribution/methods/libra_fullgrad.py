@@ -44,6 +44,7 @@ class LibraFullGradPlus(HeatMap, place="libra_fullgrad_plus"):
     read: Literal["log_odds", "logit"] = "log_odds"  # The differentiated output: log_odds | logit
 
     scores_tokens = True
+    reads_logits = True
 
     def of_model(self, /, model: Model) -> dict[str, Any]:
         """Describe the rules that this model needs, for the fingerprint."""

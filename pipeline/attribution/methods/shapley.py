@@ -6,8 +6,8 @@ The Shapley value (Shapley 1953) has three equivalent forms, and each class uses
           = mean over s = 0..n-1 of the mean over |S| = s of [v(S + i) - v(S)]    ShapleyMoxi
           = mean over orders of [v(players up to i) - v(players before i)]        ShapleyPermutation
 
-Here v is the target's log-odds and N is the set of all n players. The game already holds v(empty)
-and v(N), so these two values cost no forward pass.
+Here v is the output that `read` names, and N is the set of all n players. The game already holds
+v(empty) and v(N), so these two values cost no forward pass.
 """
 
 from dataclasses import dataclass
@@ -21,7 +21,7 @@ from torch import Tensor
 from ...core.compat.old_members import serve_old_members
 from ...core.components.limits import at_least, setting
 from ...errors import UsageError
-from ...inference.game import Coalitions, Game
+from ...inference.game import Coalitions, Game, Read
 from .base import MethodCoroutine, ScoringMethod
 from .sampling import build_explanation
 
@@ -38,15 +38,16 @@ class ShapleyMoxi(ScoringMethod):
 
     Each round draws one number r ~ U(0, 1). For each player i, it then draws a separate, uniform
     coalition m of floor((n - 1) r) other players. The estimate is the mean of v(m + i) - v(m) over
-    the rounds, where v is the target's log-odds. The estimator is biased, because the size n - 1
-    never occurs. It converges to (n phi_i - [v(N) - v(N - i)]) / (n - 1) instead of phi_i.
+    the rounds, where v is the target's log-odds by default. The estimator is biased, because the
+    size n - 1 never occurs. It converges to (n phi_i - [v(N) - v(N - i)]) / (n - 1), not to phi_i.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.shapley.ShapleyMoxi"
-    explains = "log_odds"
 
     rounds: int = setting(200, at_least(1))  # Each round costs two forward passes per player.
     seed: int = 0  # The seed of the sampled coalitions.
+    # The explained output: log_odds | probability | logit
+    read: Read = setting("log_odds", later=True)
 
     def most_forwards(self, n_players: int) -> int:
         """Return the number of forward passes: two per player and round."""
@@ -62,7 +63,7 @@ class ShapleyMoxi(ScoringMethod):
             without_NN = sample_coalitions_of_others(n_players, size, rng)
             with_NN = without_NN | torch.eye(n_players, dtype=torch.bool)
             outputs = yield Coalitions(torch.cat([without_NN, with_NN]))
-            without_N, with_N = outputs.value_C.double().split(n_players)
+            without_N, with_N = outputs.reading(self.read).split(n_players)
             total_N += with_N - without_N
         return build_explanation(total_N / self.rounds, self.most_forwards(n_players))
 
@@ -72,14 +73,13 @@ class ShapleyMoxi(ScoringMethod):
 class ShapleyPermutation(ScoringMethod):
     """Estimates Shapley values from the contributions along random orders (Castro et al. 2009).
 
-    The estimator is unbiased, and the values sum to the difference in log-odds between the whole
-    image and the fully hidden image. Pairing each order with its reverse follows Mitchell et al.
-    (JMLR 2022). One such pair gives the exact values of a game that has no interactions of three or
-    more players.
+    The estimator is unbiased, and the values sum to the difference in the explained output, by
+    default the log-odds, between the whole image and the fully hidden image. Pairing each order
+    with its reverse follows Mitchell et al. (JMLR 2022). One such pair gives the exact values of a
+    game that has no interactions of three or more players.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.shapley.ShapleyPermutation"
-    explains = "log_odds"
 
     version: ClassVar[int] = 2
     # The budget of forward passes. An order costs n - 1, so 2400 pays for 50 orders of 49 players.
@@ -89,6 +89,8 @@ class ShapleyPermutation(ScoringMethod):
     seed: int = 0  # The seed of the sampled orders.
     # A fixed number of orders, which replaces the budget of forward passes.
     permutations: int | None = setting(None, at_least(1), later=True)
+    # The explained output: log_odds | probability | logit
+    read: Read = setting("log_odds", later=True)
 
     def __post_init__(self):
         """Validate the settings, and raise UsageError if `antithetic` has odd `permutations`."""
@@ -115,7 +117,7 @@ class ShapleyPermutation(ScoringMethod):
         """Rank the players by their mean marginal contribution along random orders."""
         n_players = game.n_players
         rng = game.rng(self.seed)
-        empty, full = game.ends.value_C.double().split(1)
+        empty, full = game.ends.reading(self.read).split(1)
         total_N = torch.zeros(n_players, dtype=torch.float64)
         n_orders = self.count_orders(n_players)
         for _ in range(n_orders // 2 if self.antithetic else n_orders):
@@ -124,7 +126,7 @@ class ShapleyPermutation(ScoringMethod):
             if n_players > 1:
                 prefixes_CN = torch.cat([build_proper_prefixes(order_N) for order_N in orders])
                 outputs = yield Coalitions(prefixes_CN)
-                values_C = outputs.value_C.double()
+                values_C = outputs.reading(self.read)
             else:  # With one player, there is no coalition between the empty and the full one.
                 values_C = torch.zeros(0, dtype=torch.float64)
             for order_N, inner_values in zip(orders, values_C.chunk(len(orders)), strict=True):
@@ -136,11 +138,14 @@ class ShapleyPermutation(ScoringMethod):
 class ShapleyExact(ScoringMethod):
     """Computes exact Shapley values (Shapley 1953) from all coalitions of at most 16 players.
 
-    The method has no settings.
+    It explains the log-odds by default, whereas `kernel_shap` explains the probability. Give both
+    the same `read` to compare them.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.shapley.ShapleyExact"
-    explains = "log_odds"
+
+    # The explained output: log_odds | probability | logit
+    read: Read = setting("log_odds", later=True)
 
     def most_forwards(self, n_players: int) -> int:
         """Return the number of forward passes: all coalitions except the empty and the full one.
@@ -164,11 +169,11 @@ class ShapleyExact(ScoringMethod):
         index_C = torch.arange(n_coalitions)
         coalitions_CN = (index_C[:, None] >> torch.arange(n_players)) & 1 == 1
         value_C = torch.empty(n_coalitions, dtype=torch.float64)
-        value_C[[0, -1]] = game.ends.value_C.double()
+        value_C[[0, -1]] = game.ends.reading(self.read)
         for start in range(1, n_coalitions - 1, COALITIONS_PER_REQUEST):
             chunk = slice(start, min(start + COALITIONS_PER_REQUEST, n_coalitions - 1))
             outputs = yield Coalitions(coalitions_CN[chunk])
-            value_C[chunk] = outputs.value_C.double()
+            value_C[chunk] = outputs.reading(self.read)
 
         weights = [1 / (n_players * comb(n_players - 1, size)) for size in range(n_players)]
         weight_by_size = torch.tensor(weights, dtype=torch.float64)

@@ -97,6 +97,11 @@ class Undesirable(HeatMap):
         return self.score
 
     @property
+    def reads_logits(self) -> bool:
+        """Whether the loss keeps some logits near their original values."""
+        return self.anchor != "none"
+
+    @property
     def other_maskings(self) -> tuple[Masking, ...]:
         """The blur of the mask."""
         return (Blur(sigma=self.sigma, kernel=self.kernel),)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Generator, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from functools import cached_property, partial
-from typing import Any, ClassVar, Literal, NamedTuple
+from typing import Any, ClassVar, Literal, NamedTuple, get_args
 
 import numpy as np
 import torch
@@ -22,6 +22,7 @@ from ...inference.players import View
 from ...models import Model
 from ..methods import Attribution
 from ..methods.user_calls import UserCallProgram, call_user_function
+from .heatmap_scales import HeatmapScale, apply_heatmap_scale
 from .importance import compute_pixel_importance
 from .labels import read_labels
 from .masks import MaskReader
@@ -57,6 +58,10 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
     object_values: int | Sequence[int] | str | None = setting(None, later=True)
     # The values of the pixels that do not count, as in masks.ignore.
     ignored_values: int | Sequence[int] | None = setting(None, later=True)
+    # How each heatmap is scaled: raw (as its method returns it) | unit (its minimum is 0 and its
+    # maximum 1) | rank (the ranks of its pixels, from 0 to 1). null follows the function's
+    # attribute of this name, and otherwise means raw.
+    heatmap_scale: HeatmapScale | None = setting(None, later=True)
 
     has_curve: ClassVar[bool] = False
     reads_pixels: ClassVar[bool] = True
@@ -75,7 +80,9 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
         masks: list[Any] = [self.folder, self.member]
         if self.object_values or self.ignored_values:
             masks += [self.object_values, self.ignored_values]
-        return super().identity | {"seed": self.seed, "better": self.better, "masks": masks}
+        own = {"seed": self.seed, "better": self.better, "masks": masks}
+        scale = {"heatmap_scale": self.heatmap_scale} if self.heatmap_scale else {}
+        return super().identity | own | scale
 
     @property
     def measure(self) -> str:
@@ -118,6 +125,17 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
         """Whether the function takes the true classes."""
         return self.is_admitted and self._declaration.reads_labels
 
+    @property
+    def reads_model(self) -> bool:
+        """Whether it is a function that takes the network."""
+        return self.is_admitted and self._declaration.reads_model
+
+    @property
+    def assumes_raw_heatmaps(self) -> bool:
+        """Whether the function may depend on the scale of heatmaps, for which nobody has asked."""
+        is_open = not self.heatmap_scale and self.is_admitted and self.reads_magnitudes
+        return is_open and self._declaration.heatmap_scale is None
+
     def list_warnings(self) -> list[str]:
         """Warn if the name of the function's third parameter suggests the true classes."""
         if not (name := self._declaration.misnamed_targets):
@@ -158,6 +176,8 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
         """Return the function's result for one heatmap."""
         assert game.view is not None
         seed = int(game.rng(self.seed).integers(2**32))
+        scale = self.heatmap_scale or self._declaration.heatmap_scale or "raw"
+        heatmap_HW = apply_heatmap_scale(heatmap_HW, scale)
         row = _MetricCall(self, game.view, game.target, heatmap_HW, annotations, seed)
         ((value, _),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
         return value
@@ -167,9 +187,9 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
         with self.open() as function:
             if list_quantus_classes(function):
                 metric = QuantusMetric(function)
-                return _Declaration(
-                    Measure(more_is_better=metric.more_is_better), metric.reads_masks
-                )
+                measure = Measure(more_is_better=metric.more_is_better)
+                # Its own argument `normalise` decides on the scale.
+                return _Declaration(measure, metric.reads_masks, heatmap_scale="raw")
             parameters = _read_parameters(function)
             masks, labels = parameters.get("masks"), parameters.get("labels")
             misnamed = _find_misnamed_targets(list(parameters))
@@ -178,8 +198,19 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
             reads_masks = masks is not None and (is_located or masks.default is masks.empty)
             declared = _read_attributes(function)
             reads_magnitudes = bool(declared.pop("reads_magnitudes", True))
+            scale = declared.pop("heatmap_scale", None)
+            if scale not in (None, *get_args(HeatmapScale)):
+                raise UsageError(f"{self.name}.heatmap_scale={scale!r}: Use raw, unit or rank.")
+            known_names = {*INPUT_NAMES[1:], "labels", "masks", "ignored"}
+            reads_model = "model" in parameters or next(iter(parameters), "") not in known_names
             return _Declaration(
-                Measure(**declared), reads_masks, reads_labels, misnamed, reads_magnitudes
+                Measure(**declared),
+                reads_masks,
+                reads_labels,
+                misnamed,
+                reads_magnitudes,
+                scale,
+                reads_model,
             )
 
 
@@ -196,6 +227,8 @@ class _Declaration(NamedTuple):
     reads_labels: bool = False
     misnamed_targets: str = ""
     reads_magnitudes: bool = True
+    heatmap_scale: HeatmapScale | None = None
+    reads_model: bool = False
 
 
 class _MetricCall(NamedTuple):
@@ -235,7 +268,7 @@ def _read_attributes(function: Any) -> dict[str, Any]:
     `Measure` in its attribute `measure`, which a function may do as well.
     """
     declared = _read_attributes(function.func) if isinstance(function, partial) else {}
-    names = ["more_is_better", "reads_magnitudes"]
+    names = ["more_is_better", "reads_magnitudes", "heatmap_scale"]
     if isinstance(measure := getattr(function, "measure", None), Measure):
         declared |= vars(measure)
     if inspect.isfunction(function) or isinstance(function, partial):

@@ -11,7 +11,7 @@ from torch import Tensor, nn
 from ...errors import UsageError
 from ...models import Model
 from ...models.layers import replace_submodule
-from ...models.logits_adapter import LogitsOf
+from ...models.logits_adapter import LogitsOf, restore_softmax
 from ...models.outputs import expand_binary_logit
 from ...models.tasks.segmenters import extract_logit_maps
 
@@ -88,7 +88,7 @@ def adapt_network(network: nn.Module, model: Model) -> nn.Module:
 
     A final softmax stays, because Quantus removes that layer itself where it wants logits.
     """
-    adapter = model.unmerged.module
+    adapter = restore_softmax(model.unmerged.module)
     if not isinstance(adapter, LogitsOf):
         return network
     has_one_logit = expand_binary_logit in adapter.steps

@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 from ...attribution.methods.gradcam import GradCam
+from ...core.compat.corrections import describe_for_model
 from ...core.components import (
     build_from_settings,
     compute_fingerprint,
@@ -60,7 +61,7 @@ def build(
     donor_pool = build_donor_pool(maskings, model, data, classes)
     identity |= describe_component(components) | describe_donors(donor_pool, *maskings)
     if components["options"].heatmap:
-        identity["heatmap"] = describe_component(GradCam(), model=model)
+        identity["heatmap"] = describe_for_model(GradCam(), model)
     names = {role: get_component_name(components[role]) for role in ("players", "masking")}
     names |= {"model": model.name, "weights": model.weights_hash[:8]}
     return work_class(

@@ -6,6 +6,7 @@ adds an input to their `content`. Right rows are thus not computed again. The en
 change.
 """
 
+import dataclasses
 import json
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -13,6 +14,8 @@ from typing import Any
 import numpy as np
 
 from ...attribution.methods import Method
+from ...attribution.methods.base import MethodTraits, get_explained_output
+from ...attribution.methods.function import MethodObject
 from ...attribution.methods.user_calls import describe_single_logit
 from ...attribution.metrics import Metric
 from ...attribution.metrics.full_heatmaps import needs_full_heatmap
@@ -22,7 +25,12 @@ from ...data import Sample
 from ...data.annotations.frames import are_fractions
 from ...inference.game.outputs import THRESHOLD_RULE
 from ...models import Model
+from ..components import describe_component
+from ..components.plugin_errors import is_plugin
+from ..components.user_code import UserFunction
 from .player_maps import ReleasedMapMetric, name_player_map
+
+BEFORE_SOFTMAX = {"logits": "before the softmax"}
 
 
 def describe_corrections(metric: Metric, method: Method, model: Model) -> dict[str, str]:
@@ -31,7 +39,21 @@ def describe_corrections(metric: Metric, method: Method, model: Model) -> dict[s
     if isinstance(metric, ReleasedMapMetric):
         metric = metric.metric
     entries |= describe_heatmap_reading(metric, method, model.input_hw)
+    entries |= describe_logit_reading(metric, model)
     return entries | dict(_describe_model_outputs(metric, model))
+
+
+def describe_for_model(component: Any, model: Model) -> Any:
+    """Describe a method, players or a masking for the fingerprint of a model's rows."""
+    description = describe_component(component, model)
+    entries = describe_logit_reading(component, model)
+    return description | entries if entries else description
+
+
+def describe_logit_reading(component: Any, model: Model) -> dict[str, str]:
+    """Return an entry if a component used to get log-probabilities where it asks for logits."""
+    is_affected = model.skips_softmax and _reads_logits(component)
+    return BEFORE_SOFTMAX if is_affected else {}
 
 
 def record_corrections(
@@ -62,6 +84,27 @@ def has_interpreted_boxes(sample: Sample, field: str) -> bool:
         return bool(is_described) or are_fractions(numbers)
     except (KeyError, TypeError, ValueError, AttributeError, RecursionError):
         return False
+
+
+def _reads_logits(component: Any) -> bool:
+    """Check whether a component or one of its parts reacts to a shift of all logits."""
+    if isinstance(component, Mapping | list | tuple):
+        parts = component.values() if isinstance(component, Mapping) else component
+        return any(map(_reads_logits, parts))
+    if isinstance(component, MethodObject):  # Only some processes can read its attributes.
+        return True
+    if isinstance(component, UserFunction) or not dataclasses.is_dataclass(component):
+        return False  # A function gets the network's own outputs.
+    explained = get_explained_output(component)
+    may_read_model = hasattr(component, "explain") or hasattr(component, "judge")
+    return (
+        explained == "logit"
+        or MethodTraits(component).reads_logits
+        or (explained == "unknown" and may_read_model and is_plugin(component))
+        or _reads_logits(
+            [getattr(component, x.name) for x in dataclasses.fields(component) if x.init]
+        )
+    )
 
 
 def _describe_model_outputs(metric: Metric, model: Model) -> Mapping[str, str]:

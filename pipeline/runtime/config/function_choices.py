@@ -40,7 +40,7 @@ def apply_function_choice(
     else:
         key = key.rpartition("@")[2]
         settings = build_function_settings(FUNCTION_METRIC, text, unquote(key.partition(".")[2]))
-        settings |= {"seed": 0, "better": "declared"}
+        settings |= {"seed": 0, "better": "declared", "heatmap_scale": None}
         settings |= {
             name: f"${{oc.select:{source},null}}" for name, source in MASK_SETTINGS.items()
         }

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from ...core.compat.corrections import BEFORE_SOFTMAX
 from ...core.components import compute_fingerprint, describe_component
 from ...core.components.options import read_options
 from ...errors import UsageError
@@ -49,6 +50,8 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
                 f"methods: The method {name} optimises no mask. Use undesirable_base, f_tc or "
                 "f_ntc, as in methods=[f_tc]."
             )
+    # Every row stores how its mask changes the logits.
+    shared_identity |= BEFORE_SOFTMAX if model.skips_softmax else {}
     return MasksWork(
         data=data,
         model=model,

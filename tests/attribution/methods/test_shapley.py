@@ -6,6 +6,7 @@ import pytest
 import torch
 
 from pipeline.attribution.methods import play, rank_players
+from pipeline.attribution.methods.kernel_shap import KernelShap
 from pipeline.attribution.methods.shapley import (
     COALITIONS_PER_REQUEST,
     ShapleyExact,
@@ -198,3 +199,23 @@ def test_too_many_players_and_invalid_settings_are_refused():
         ShapleyPermutation(forwards=0)
     with pytest.raises(UsageError, match="rounds=0"):
         ShapleyMoxi(rounds=0)
+
+
+@pytest.mark.parametrize(
+    ("read", "convert"), [("probability", torch.sigmoid), ("log_odds", torch.clone)]
+)
+def test_all_shapley_methods_can_explain_the_same_output(read, convert):
+    def evaluate(coalitions_CN):
+        return coalitions_CN.double() @ WEIGHTS[:3] + 2 * coalitions_CN[:, :2].all(1)
+
+    expected_N = compute_reference_values(lambda x: convert(evaluate(x)), 3)
+    for method, tolerance in [
+        (ShapleyExact(read=read), 1e-6),
+        (KernelShap(read=read), 1e-6),
+        (ShapleyPermutation(read=read, permutations=400), 0.01),
+    ]:
+        assert compute_scores(method, evaluate, 3) == pytest.approx(expected_N, abs=tolerance)
+    # This estimator is biased, but equal on two games that differ only in how they are read.
+    direct_N = compute_scores(ShapleyMoxi(rounds=4), lambda x: convert(evaluate(x)), 3)
+    read_N = compute_scores(ShapleyMoxi(rounds=4, read=read), evaluate, 3)
+    assert read_N == pytest.approx(direct_N, abs=1e-6)

@@ -171,7 +171,7 @@ def test_a_vision_transformer_with_such_a_head_still_drops_tokens(has_one_logit)
     module, _ = examine_network(vit, torch.randn(3, 32, 32), "sigmoid" if has_one_logit else None)
     model = Model(module=module, preprocessing=SMALL)
     assert model.n_features == vit.num_features and model.transformer.can_drop_tokens
-    assert model.transformer.is_whole_body == (module is vit)
+    assert model.transformer.is_whole_body != has_one_logit
 
 
 @pytest.mark.filterwarnings("error:.*requires_grad")
