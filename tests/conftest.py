@@ -3,6 +3,7 @@ from tests.support import gc_thresholds  # noqa: F401
 # isort: split
 import atexit
 import gc
+import os
 import socket
 from collections import Counter
 from pathlib import Path
@@ -23,6 +24,17 @@ PRESET_TEST_MODULES = ("test_components.py", "test_fake_gpu.py", "test_fingerpri
 """These modules share an xdist worker, because each process composes a preset only once."""
 SPLIT_TEST_MODULES = ("test_hosts.py", "test_sequences.py", "test_against_oracle.py")
 """The tests of these modules take long and share little, so they are distributed one by one."""
+USER_VARIABLE_PREFIXES = (
+    *("WANDB_", "RAY_", "HYDRA_", "AWS_", "KUBECONFIG"),
+    *("SLURM_", "SBATCH_", "SQUEUE_", "SCANCEL_"),
+)
+"""The user's variables that would change what a command does, or to which server it talks."""
+
+
+def pytest_configure():
+    """Remove the user's variables. A test that needs one of them sets it."""
+    for name in [name for name in os.environ if name.startswith(USER_VARIABLE_PREFIXES)]:
+        del os.environ[name]
 
 
 @pytest.hookimpl(tryfirst=True)
