@@ -37,7 +37,7 @@ from .arguments import HYDRA_FLAGS, find_typed_pipes, split_arguments
 from .composition import compose_config, resolve_settings, split_overrides
 from .dataset_names import separate_from_stored_datasets, separate_swept_datasets
 from .help_text import format_help
-from .hydra_settings import check_hydra_settings
+from .hydra_settings import check_hydra_settings, expand_configured_sweep
 from .hydra_versions import answer_hydra_flags
 from .job_schemas import EvaluateConfig
 from .machine_checks import prepare_machine
@@ -94,7 +94,7 @@ class Command:
     def parse(self, arguments: Sequence[str], *, here: bool = True) -> Sweep:
         """Read a whole command line without running it. Without `-m`, the result has one cell."""
         arguments = unpack_functions(arguments)
-        flags, overrides = split_arguments(arguments, self.name, self.positional_setting)
+        flags, overrides = self._split(arguments)
         overrides += _list_search_paths(flags)
         config_name = flags.get("--config-name", "")
         compose = partial(self._compose_settings, here=here, config_name=config_name)
@@ -144,9 +144,24 @@ class Command:
 
     def list_recorded_words(self, arguments: Sequence[str]) -> list[str]:
         """Return the command that `command.txt` records for some translated arguments."""
-        flags, overrides = split_arguments(arguments, self.name, self.positional_setting)
+        flags, overrides = self._split(arguments)
         sweep_flag = ["-m"] if "--multirun" in flags else []
         return ["pixel-quorum", self.name, *sweep_flag, *overrides]
+
+    def _split(self, arguments: Sequence[str]) -> tuple[dict[str, str], list[str]]:
+        """Separate the flags from the overrides, and add those of a sweep that a file holds."""
+        flags, overrides = split_arguments(arguments, self.name, self.positional_setting)
+        if not {"--help", "--help-all", "--cfg", *HYDRA_FLAGS}.isdisjoint(flags):
+            return flags, overrides
+        search_paths = _list_search_paths(flags)
+        is_sweep, expanded = expand_configured_sweep(
+            flags.get("--config-name", self.name),
+            self.schema,
+            [*overrides, *search_paths],
+            is_sweep="--multirun" in flags,
+        )
+        flags |= {"--multirun": ""} if is_sweep else {}
+        return flags, [override for override in expanded if override not in search_paths]
 
     def _compose_settings(
         self,
@@ -163,13 +178,13 @@ class Command:
             overrides,
             old_defaults="auto" if here else "never",
         )
-        check_hydra_settings(config, is_sweep=is_sweep)
+        check_hydra_settings(config, overrides, is_sweep=is_sweep)
         return resolve_settings(config, self.schema, here=here)
 
     def _dispatch(self, arguments: Sequence[str], owns_process: bool) -> None:
         """Print the help, hand over to Hydra or run the job, as the flags request."""
         arguments = unpack_functions(arguments)
-        flags, overrides = split_arguments(arguments, self.name, self.positional_setting)
+        flags, overrides = self._split(arguments)
         history.CURRENT_COMMAND[:] = self.list_recorded_words(arguments)
         overrides += _list_search_paths(flags)
         if "--help" in flags or "--help-all" in flags:
@@ -208,7 +223,7 @@ class Command:
             sweep = parse_sweep(overrides, compose)
             prepare_machine(cell.settings for cell in iterate_possible_cells(sweep))
             sys.exit(self._run_sweep(separate_swept_datasets(self.name, sweep, overrides)))
-        check_hydra_settings(config, is_sweep=False)
+        check_hydra_settings(config, overrides, is_sweep=False)
         settings = resolve_settings(config, self.schema)
         settings.pop("sweep", None)
         prepare_machine([settings])

@@ -80,7 +80,8 @@ def explain_unknown_setting(key: str, settings: Mapping[str, Any], plus: str = "
     same_ending = [name for name in _list_keys(settings) if name.endswith(f".{names[-1]}")]
     if settings.get("metrics"):  # That list replaces `judge`.
         same_ending = [name for name in same_ending if not name.startswith("judge.")]
-    if same_ending and not find_similar_names(unknown_name, valid_names):
+    # `method` is a misspelling of `methods`, but `seed` is none of `sweep`.
+    if same_ending and not find_similar_names(unknown_name, valid_names, min_similarity=0.8):
         alternatives = " or ".join(same_ending[:3])
         return UsageError(f"{plus}{key}: There is no such setting. Use {alternatives}.")
     suggestion = suggest_names(unknown_name, valid_names)

@@ -17,6 +17,8 @@ FILES = {
     "experiment/site.yaml": "# @package _global_\ndefaults: [{override /hydra/launcher: site}]",
     "experiment/grid.yaml": "# @package _global_\n"
     "hydra: {mode: MULTIRUN, sweeper: {params: {masking: 'zero,blur'}}}",
+    "experiment/lists.yaml": "# @package _global_\nhydra: {sweeper: {params: "
+    "{players: {grid: 'range(2,4)'}, methods: [gradcam, rise], +methods.rise.seed: '0,1'}}}",
 }
 
 
@@ -47,12 +49,34 @@ def count_cells(tmp_path, monkeypatch):
         ("hydra.mode=MULTIRUN hydra/launcher=site", "pixel-quorum submit"),
         pytest.param("-m experiment=site", "hydra/launcher=site", marks=pytest.mark.thorough),
         pytest.param("-m --config-name=mine", "hydra/launcher=site", marks=pytest.mark.thorough),
-        ("experiment=grid", "on the command line"),
+        ("-m experiment=grid,lists", "only some cells read"),
     ],
 )
 def test_a_sweep_that_would_run_differently_is_refused(count_cells, arguments, advice):
     with pytest.raises(UsageError, match=advice):
         count_cells(arguments)
+
+
+@pytest.mark.parametrize(
+    ("from_file", "typed"),
+    [
+        ("experiment=grid", "-m masking=zero,blur"),
+        ("experiment=grid masking=mean dataset.seed=0,1", "-m dataset.seed=0,1 masking=mean"),
+        ("experiment=grid hydra.mode=RUN", ""),
+        (
+            "-m experiment=lists",
+            "-m players.grid=2,3 methods=[gradcam,rise] methods.rise.seed=0,1",
+        ),
+    ],
+)
+def test_a_sweep_in_a_file_has_the_cells_of_its_command_line(
+    count_cells, tmp_path, from_file, typed
+):
+    common = ["evaluate", "dataset=demo", f"out={tmp_path}/run", f"--config-dir={tmp_path}"]
+    backend = build_preset_backend("slurm")
+    job, expected = (compose_job([*common, *x.split()], backend) for x in (from_file, typed))
+    assert [job.settings, *job.further_cells] == [expected.settings, *expected.further_cells]
+    assert count_cells(from_file) == 1 + len(expected.further_cells)
 
 
 def test_a_launcher_is_refused_before_submission():
@@ -63,6 +87,7 @@ def test_a_launcher_is_refused_before_submission():
 @pytest.mark.parametrize(
     ("arguments", "n_cells", "ignored"),
     [
+        ("experiment=lists", 1, ["hydra.sweeper"]),
         ("hydra/launcher=basic hydra.job.chdir=false", 1, []),
         ("hydra/launcher=site hydra.run.dir=x", 1, ["hydra.launcher", "hydra.run.dir"]),
         pytest.param(

@@ -143,6 +143,7 @@ def test_sweep_splits_only_unquoted_commas_and_ranges():
             "blur belongs to the group masking, so write masking=blur",
         ),
         (evaluate, "limit=5", "limit: There is no such setting. Use dataset.limit"),
+        (evaluate, "seed=1", "methods.random_0.seed"),
         (
             evaluate,
             r"out=C:\data\pets",
