@@ -14,6 +14,7 @@ import torch
 from torch import Tensor, nn
 
 from ..core.components.limits import check_limits, one_of, setting
+from ..core.facts import Fact
 from ..errors import UsageError
 from .classifier_head import BodyAndHead
 from .model import Model
@@ -122,6 +123,11 @@ class TableModel(Model):
     @cached_property
     def _parts(self) -> BodyAndHead:
         return BodyAndHead(self.module, nn.Identity())
+
+    @property
+    def facts(self) -> dict[str, Fact]:
+        """No facts, because the table does not say how its predictions were made."""
+        return {}
 
     @property
     def transformer(self) -> None:
