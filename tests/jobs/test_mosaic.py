@@ -142,7 +142,7 @@ def test_night_notices_a_checkpoint_whose_explanations_ignore_the_class():
     paper.create_project(24)
     paper.write_weights("first.pth", 1)
     Path("mine.py").write_text(CODE)
-    paper.run("methods=[mine.py:ours]", "metrics=[recommended]")
+    paper.run("methods=[mine.py:ours]", "metrics=[recommended]", "metrics.mosaic.top=0.02")
     paper.promote()
     _, quantities = paper.check("first.pth")
     assert {x["word"] for x in quantities if x["kind"] in ("mosaic", "imputed")} == {"pass"}
