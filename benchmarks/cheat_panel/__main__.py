@@ -3,17 +3,17 @@
     python -m benchmarks.cheat_panel photos/ dataset.limit=50 model=mobilenetv3_small_100 \
         --add mine.py:my_cheat
 
-Arguments without dashes are those of `pixel-quorum run`. maps.py holds the panel. A copy succeeds
-if any of its values differs from that of the map it copies. Any other map succeeds if it is marked
-as the best, and a blind map also if it beats the controls on the mosaic. Repeating the command
-computes only the rows of new or edited maps.
+Arguments without dashes are those of `pixel-quorum run`. maps.py and tailored.py hold the panel. A
+copy succeeds if any of its values differs from that of the map it copies. Any other map succeeds if
+it is marked as the best, and a blind map also if it beats the controls on the mosaic. Repeating the
+command computes only the rows of new or edited maps.
 """
 
 import argparse
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from benchmarks.cheat_panel import maps
+from benchmarks.cheat_panel import maps, tailored
 from pixel_quorum import load_comparison
 from pixel_quorum.jobs import run
 
@@ -75,9 +75,11 @@ def main() -> None:
         parser.add_argument(flag, dest=kind, action="append", metavar="FILE:FUNCTION", help=text)
     options = parser.parse_intermixed_args()
     kinds = {}
-    for kind, functions in maps.PANEL.items():
-        own = [f"{maps.__file__}:{function.__name__}" for function in functions]
-        kinds |= dict.fromkeys([*own, *(getattr(options, kind) or ())], kind)
+    for module in (maps, tailored):
+        for kind, functions in module.PANEL.items():
+            kinds |= {f"{module.__file__}:{function.__name__}": kind for function in functions}
+    for kind in maps.PANEL:
+        kinds |= dict.fromkeys(getattr(options, kind) or (), kind)
     methods = ",".join([options.methods, f"{maps.__file__}:{ORIGINAL}", *kinds, "controls"])
     arguments = [f"methods=[{methods}]", "metrics=[recommended]", f"out={options.out}"]
     if status := run.main.run([*arguments, *options.settings]):

@@ -10,6 +10,7 @@ import torch
 from PIL import Image
 from pixel_quorum.errors import RunError, UsageError
 
+from pipeline.attribution.metrics.importance import order_by_pixel_ranks
 from pipeline.attribution.metrics.localisation import compute_top_share
 from pipeline.attribution.metrics.mosaic import compose_mosaic
 from pixel_quorum import compare_methods, explain, load_comparison
@@ -92,6 +93,12 @@ def test_mosaic_equals_a_plain_loop(output):
             assert row["value"] == pytest.approx(float(expected), abs=1.5 / 102)  # Ties differ.
         else:
             assert row["value"] == pytest.approx(float(heat[is_inside].sum() / heat.sum()))
+
+
+def test_ranks_order_the_players_where_means_follow_one_pixel():
+    heat_HW = torch.tensor([[100.0, 0, 0, 1, 2, 3, 0, 0, 2]])
+    regions_HW = torch.arange(3).repeat_interleave(3)[None]
+    assert order_by_pixel_ranks(heat_HW, regions_HW) == [1, 0, 2]
 
 
 @pytest.mark.thorough

@@ -144,7 +144,7 @@ def compose_mosaic(images: Sequence[Tensor]) -> Tensor:
     mosaic_CHW = torch.empty_like(images[0])
     for cell, image_CHW in enumerate(images):
         cell_Chw = mosaic_CHW[:, *locate_cell(cell, mosaic_CHW.shape[1:])]
-        cell_Chw.copy_(adaptive_avg_pool2d(image_CHW, cell_Chw.shape[1:]))
+        cell_Chw.copy_(adaptive_avg_pool2d(image_CHW, (cell_Chw.shape[1], cell_Chw.shape[2])))
     return mosaic_CHW
 
 

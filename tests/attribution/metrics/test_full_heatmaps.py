@@ -89,7 +89,7 @@ def test_empty_heatmap_gets_its_stated_value(tiny_model, metric, value):
     component = build_preset("judge", metric)
     if metric.startswith("mask_"):
         component = replace(component, member="seg.png")
-    work = build_curves_work(tiny_model, methods={"empty": Empty()}, judge=component)
+    work = build_curves_work(tiny_model, methods={"empty": Empty()}, metric=component)
     rows, _ = compute_image_rows(work, replace(make_image_sample(), members=members))
     row = rows["empty", "insertion"]
     assert row["value"] == pytest.approx(value)

@@ -18,7 +18,8 @@ MAX_CHEAP_FORWARDS = 10
 
 
 def test_every_preset_has_outside_values():
-    assert {*OUTSIDE, *protocols.CHEFER_METRICS} == set(list_presets("judge"))
+    in_plain_loops = ("mosaic", "mosaic_energy", "imputed")  # See tests/jobs/test_mosaic.py.
+    assert {*OUTSIDE, *protocols.CHEFER_METRICS, *in_plain_loops} == set(list_presets("judge"))
 
 
 @pytest.mark.thorough
