@@ -1,9 +1,12 @@
 """Load encoders of the optional package open_clip, for names of the form `open_clip:<model>`."""
 
+import json
 from collections.abc import Mapping
+from contextlib import suppress
 from difflib import get_close_matches
 from functools import partial
 from importlib.metadata import version
+from pathlib import Path
 from typing import Any
 
 from torch import Tensor, nn
@@ -28,6 +31,10 @@ REPOSITORY_SCHEMES = ("hf-hub:", "local-dir:")
 """The prefixes of open_clip names that locate both a model and its weights."""
 TIMM_CROP_MODES = {"shortest": "center", "longest": "border", "squash": "squash"}
 """timm's `crop_mode` for each `resize_mode` of open_clip."""
+RELEASE_KEYS = ("mean", "std", "interpolation", "resize_mode")
+"""The keys of open_clip's preprocessing in which the releases of one architecture may differ."""
+CONFIG_FILE = "open_clip_config.json"
+CONFIG_SOURCE = Source("recorded", f"the model's {CONFIG_FILE}")
 DEFAULT_VOCAB_SIZE = 49408
 DEFAULT_CONTEXT_LENGTH = 77
 
@@ -62,13 +69,33 @@ def load_image_encoder(
 
 
 def _find_preprocessing_source(name: str, weights: str) -> Source:
-    """Return the source of a data config. A checkpoint gets the defaults, whatever its release."""
+    """Return the source of the data config of a network that was built from these settings."""
     model_name = name.removeprefix(NAME_PREFIX)
     if model_name.startswith(REPOSITORY_SCHEMES):
-        return Source("recorded", "the model's open_clip_config.json")
-    if weights in import_open_clip(name).list_pretrained_tags_by_model(model_name):
+        return CONFIG_SOURCE
+    open_clip = import_open_clip(name)
+    if weights in open_clip.list_pretrained_tags_by_model(model_name):
         return describe_release(f"{model_name} {weights}", has_its_weights=True)
-    return Source("assumed", "the defaults of open_clip")
+    _, source = _read_file_preprocessing(open_clip, model_name, weights)
+    return source
+
+
+def _read_file_preprocessing(
+    open_clip: Any, model_name: str, weights: str
+) -> tuple[dict[str, Any], Source]:
+    """Return the preprocessing of a release's file or a saved folder, which open_clip ignores."""
+    path = Path(weights).expanduser()
+    if path.name.startswith("open_clip_"):
+        with suppress(OSError, ValueError, KeyError, TypeError):
+            config = json.loads(path.with_name(CONFIG_FILE).read_bytes())["preprocess_cfg"]
+            return {key: config[key] for key in RELEASE_KEYS if key in config}, CONFIG_SOURCE
+    for tag in open_clip.list_pretrained_tags_by_model(model_name):
+        config = open_clip.pretrained.get_pretrained_cfg(model_name, tag)
+        folder = "models--" + "--".join(config.get("hf_hub", "").split("/")[:2])
+        if path.name == Path(config.get("url", "")).name or folder in path.parts:
+            source = describe_release(f"{model_name} {tag}", has_its_weights=True)
+            return {key: config[key] for key in RELEASE_KEYS if key in config}, source
+    return {}, Source("assumed", "the defaults of open_clip")
 
 
 def create_clip_model(
@@ -110,6 +137,8 @@ def create_clip_model(
     if not is_repository and not tag and weights != "random":
         state = read_weights(weights, plugins)
         load_matching_weights(clip, state, match=match, source=weights, is_encoder=True)
+        released, _ = _read_file_preprocessing(open_clip, model_name, weights)
+        clip.visual.preprocess_cfg = {**clip.visual.preprocess_cfg, **released}
     if tag and _uses_quickgelu(clip.visual) and not _is_quickgelu_name(open_clip, model_name):
         # Record the architecture that was really built, for the label and the fingerprint.
         clip.visual.pretrained_cfg = {"architecture": f"{model_name}-quickgelu"}

@@ -304,6 +304,32 @@ def open_clip_checkpoint():
     return Way(model, transform, EVERYTHING)
 
 
+def load_open_clip_file(file: str) -> Model:
+    save(open_clip.create_model("stated-clip"), file)
+    encoder = ("model.name=open_clip:stated-clip", f"model.weights={file}")
+    return load("model=dual_encoder", *encoder, "model.prototypes=prototypes.npy")
+
+
+@way
+def open_clip_file_beside_its_configuration():
+    preprocessing = {"mean": HALF, "std": HALF, "resize_mode": "squash"}
+    config = {"model_cfg": save_open_clip_config(), "preprocess_cfg": preprocessing}
+    Path("open_clip_config.json").write_text(json.dumps(config))
+    model = load_open_clip_file("open_clip_model.safetensors")
+    return Way(model, open_clip.create_model_and_transforms(f"local-dir:{Path.cwd()}")[2])
+
+
+@way
+def open_clip_file_in_the_cache_of_the_hub():
+    save_open_clip_config()
+    release = open_clip.pretrained.get_pretrained_cfg("ViT-B-16-SigLIP", "webli")
+    with pytest.MonkeyPatch.context() as patch:  # The release's own network is large.
+        patch.setitem(open_clip.pretrained._PRETRAINED, "stated-clip", {"webli": release})
+        model = load_open_clip_file("models--timm--ViT-B-16-SigLIP/0/open_clip_model.safetensors")
+    options = {key: release[key] for key in ("mean", "std", "interpolation", "resize_mode")}
+    return Way(model, open_clip.image_transform(SIZE, is_train=False, **options))
+
+
 @way
 def own_class_without_settings():
     return Way(load(*OWN_NETWORK), build_timm_transform("resnet18.tv_in1k"), EVERYTHING)

@@ -96,6 +96,19 @@ def test_a_baseline_without_a_search_tests_the_accuracy_of_all_images(job, setti
     assert (accuracy["word"], accuracy["mean"], accuracy["n"]) == ("regression", 11 / 21, 21)
 
 
+def test_a_bare_checkpoint_gets_the_crop_that_its_baseline_has_recorded():
+    pets.save_pets(Path("pets"), [CAT, DOG])
+    recorded = {"img_size": 48, "crop_pct": 0.875}
+    torch.save({"state_dict": pets.network().state_dict(), "args": recorded}, "recorded.pth")
+    model = [setting for setting in pets.SETTINGS if "preprocessing" not in setting]
+    settings = ("model.weights=recorded.pth", "findings.enabled=false", "out=run", PLUGINS)
+    run_job_inline("audit", "pets", *model, *settings)
+    reevaluate("similar.pth")
+    (provenance,) = open_retests("nightly").read_all_metadata()
+    geometry = [provenance["preprocessing"][key] for key in ("input_size", "crop_pct", "crop_mode")]
+    assert geometry == [[3, 48, 48], 0.875, "center"]
+
+
 def save_timm_folder(folder: str, names: list[str]) -> None:
     network = timm.create_model("test_resnet", num_classes=len(names))
     mean = (0.25 if folder == "v1" else 0.75,) * 3
