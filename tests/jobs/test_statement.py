@@ -17,7 +17,7 @@ import timm
 import torch
 from PIL import Image
 
-from pipeline.api import explain, load_comparison
+from pipeline.api import compare_methods, explain, load_comparison
 from pipeline.core.storage import open_rows
 from pipeline.curves.analysis.aggregate import aggregate_curves
 from pipeline.curves.report.protocol import describe_protocol
@@ -26,6 +26,7 @@ from pipeline.curves.study import summarize_curves
 from pipeline.studies.base import AggregationOptions
 from tests.support import pets
 from tests.support.commands import run_job_inline
+from tests.support.processes import JobProcess
 
 NETWORK = ("model=module", "model.name=tests.support.pets.network", "model.weights=pets.pth")
 STATED = (
@@ -69,8 +70,8 @@ def test_a_sound_run_states_its_facts_in_a_few_lines_without_an_alarm(sound_outp
         "255, mean 0.5, std 0.5 [given]",
         "  explained: the predicted class [default: target]; saliency: the logit; occlusion: the "
         "probability",
-        "  masking: 7 x 7 patches, set to 0 after the normalisation [default: players, masking]; "
-        "scored by regions",
+        "  masking: 7 x 7 patches, set to 0 after the normalisation (the mean colour) [default: "
+        "players, masking]; scored by regions",
     ]
     assert "the weights pets.pth [given]; a softmax over 2 classes" in sound_output
     assert "ASSUMED" not in sound_output
@@ -121,15 +122,50 @@ def test_a_sweep_states_what_changes_between_its_cells():
     output = capture("evaluate", "-m", *words, "masking=zero,black")
     assert output.count("  input: ") == 1
     assert re.findall(r"  masking: .*(set to [^[]*) \[", output) == [
-        "set to 0 after the normalisation",
+        "set to 0 after the normalisation (the mean colour)",
         "set to black",
     ]
 
 
-def test_explain_states_its_facts():
-    def transform(image: Image.Image) -> torch.Tensor:
-        return torch.tensor(np.asarray(image.resize((32, 32))) / 255).permute(2, 0, 1).float()
+def test_a_run_of_only_pixel_curves_states_no_patches():
+    words = [*DATA, *NETWORK, STATED, "methods=[saliency]", "judge=smdl_iclr", "out=pixels"]
+    assert "patches" not in capture("evaluate", *words)
 
+
+@pytest.mark.thorough
+def test_a_night_states_its_own_checkpoint(without_report):
+    capture("evaluate", *DATA, *NETWORK, STATED, "methods=[random_0]", "out=promoted")
+    night = ("baseline=main", "plugins=[tests]")
+    capture("reevaluate", *night, "promote=true", "out=promoted")
+    with redirect_stdout(io.StringIO()) as output:
+        run_job_inline("reevaluate", *night, "model.weights=other.pth", "out=night")
+    assert "the weights other.pth [given]" in find_statement(output.getvalue())
+
+
+@pytest.mark.thorough
+def test_a_run_on_ray_states_the_same_facts(sound_output, shared_ray):
+    words = [*NETWORK, STATED, "methods=[saliency,occlusion]", shared_ray, "dataset.limit=1"]
+    process = JobProcess("evaluate", *DATA, *words, "tracking=disabled", "out=ray")
+    output = process.wait()
+    assert process.returncode == 0, output
+    assert find_statement(process.stdout) == find_statement(sound_output)
+
+
+def transform(image: Image.Image) -> torch.Tensor:
+    return torch.tensor(np.asarray(image.resize((32, 32))) / 255).permute(2, 0, 1).float()
+
+
+@pytest.mark.thorough
+def test_a_module_from_python_is_stated_without_an_alarm(capsys, without_report):
+    result = compare_methods(
+        pets.network(), "pets", methods="random_0", transform=transform, out="python", workers=0
+    )
+    statement = find_statement(capsys.readouterr().out)
+    assert statement == find_statement(result.statement)
+    assert "its own weights [given]" in statement and "ASSUMED" not in statement
+
+
+def test_explain_states_its_facts():
     result = explain(
         pets.network(), "wide.png", 0, "random_0", grid=2, masking="blur", transform=transform
     )

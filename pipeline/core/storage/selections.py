@@ -11,7 +11,7 @@ from functools import cached_property
 from typing import Any, NamedTuple, Self
 
 from ..components.options import read_options
-from ..system.counts import join_words
+from ..system.counts import format_count, join_words
 from ..system.retry import call_with_retries
 from .directory import RunDir
 from .files import Storage
@@ -53,8 +53,8 @@ class Selection:
 
     def describe(self) -> str:
         """Name the images in words, as in "the first 8 images of the split val"."""
-        sizes = [f"{self.limit:,} images"] if self.limit is not None else []
-        sizes += [f"{self.per_class:,} images per class"] if self.per_class is not None else []
+        sizes = [format_count(self.limit, "images")] if self.limit is not None else []
+        sizes += [f"{format_count(self.per_class, 'images')} per class"] if self.per_class else []
         text = " among the first ".join(sizes) if self.seed is None else " among ".join(sizes)
         if not sizes:
             text = "all images"

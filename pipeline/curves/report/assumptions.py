@@ -36,9 +36,9 @@ def list_results(aggregate: CurvesAggregate, grid: MetricGrid) -> list[NamedResu
     summaries = {cell.summary["fingerprint"]: cell.summary for cell in cells}
     seeds = {pool[0]: pool for pool in aggregate.pools}
     return [
-        NamedResult(aggregate.settings[seed].description, {**row, "model": grid.subject.models})
+        NamedResult(own.description, {**row, "model": grid.subject.models}, own.method)
         for fingerprint, row in summaries.items()
-        for seed in seeds.get(fingerprint, [fingerprint])
+        for own in (aggregate.settings[seed] for seed in seeds.get(fingerprint, [fingerprint]))
     ]
 
 

@@ -19,26 +19,26 @@ UNLISTED_OPTIONS = ("plugins", "display_names", "cells")
 CLASS_KEYS = ("_target_", "class")
 HASH_LENGTH = 12
 
+Part = tuple[str, Mapping[str, Any]]
+"""A title and some settings."""
 
-def list_further_settings(
-    results: Sequence[NamedResult], options: AggregationOptions, *, has_players: bool
-) -> str:
+
+def list_further_settings(results: Sequence[NamedResult], options: AggregationOptions) -> str:
     """Return one sentence with the settings of each component, and those of the statistics."""
     parts = [
-        (title, settings)
-        for description, names in results
-        for title, settings in _iter_parts(description, str(names["judge"]))
-        if has_players or title != "players"
+        *(part for result in results for part in _iter_shared_parts(result)),
+        *(_read_method(result.description) for result in results),
+        *map(_read_metric, results),
     ]
-    parts.sort(key=lambda part: (part[0].startswith(("method ", "metric ")) and part[0][:6]) or "")
     statistics = {name: x for name, x in vars(options).items() if name not in UNLISTED_OPTIONS}
-    texts = ((title, _format_settings(x)) for title, x in [*parts, ("statistics", statistics)])
-    clauses = dict.fromkeys(f"{title} ({text})" for title, text in texts if text)
+    texts = ((title, _format_value(x)) for title, x in [*parts, ("statistics", statistics)])
+    clauses = dict.fromkeys(f"{title} {text}" for title, text in texts if text)
     return f"Settings: {'; '.join(clauses)}."
 
 
-def _iter_parts(result: ResultDescription, judge: str) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """Yield the title and the settings of each part of a description."""
+def _iter_shared_parts(named: NamedResult) -> Iterator[Part]:
+    """Yield the parts of a description that the results of a table mostly share."""
+    result = named.description
     stored, model = result.stored, result.model
     dataset = stored.dataset.items()
     # A switch that is off changes nothing about the images.
@@ -51,24 +51,31 @@ def _iter_parts(result: ResultDescription, judge: str) -> Iterator[tuple[str, Ma
     yield "model", {**weights, **model.options, "output": result.quantity.output, **arithmetic}
     yield "preprocessing", result.input.preprocessing
     yield "answer", _read_component(result.quantity.answer)
-    yield "players", _read_component(result.method.players)
+    yield "players", _read_component(result.method.players) if named.has_players else {}
     yield "masking", _read_component(result.method.masking)
     if result.metric.masking != result.method.masking:
         yield "masking of curves", _read_component(result.metric.masking)
     yield "early stopping", stored.until if stored.until.get("method") else {}
     yield "other", result.other_settings
-    yield f"method {result.method.name}", _read_component(result.method.component)
-    metric = stored.metric_list["name"] if stored.metric_list else judge.partition("(")[0]
-    points = {"curve_points": result.metric.curve_points}
-    yield f"metric {metric}", _read_component(result.metric.component) | points
+
+
+def _read_method(result: ResultDescription) -> Part:
+    return f"method {result.method.name}", _read_component(result.method.component)
+
+
+def _read_metric(named: NamedResult) -> Part:
+    listed, metric = named.description.stored.metric_list, named.description.metric
+    name = listed["name"] if listed else str(named.names["judge"]).partition("(")[0]
+    return f"metric {name}", _read_component(metric.component) | {
+        "curve_points": metric.curve_points
+    }
 
 
 def _read_component(component: StoredComponent) -> dict[str, Any]:
-    """Return a component's settings, with its version and the hashes of its files or its code."""
+    """Return a component's class, settings and version, and the hashes of its files or code."""
     hashes = {name: x for name, x in component.identity.items() if isinstance(x, str)}
     version = component.identity.get("version")
-    values = {**hashes, **({} if version == 1 else {"version": version}), **component.settings}
-    return {name: value for name, value in values.items() if name not in CLASS_KEYS}
+    return {**hashes, **({} if version == 1 else {"version": version}), **component.settings}
 
 
 def _format_settings(settings: Mapping[str, Any]) -> str:

@@ -43,7 +43,7 @@ def describe_protocol(aggregate: CurvesAggregate, grid: MetricGrid) -> str:
         *_describe_readings(aggregate, grid),
         *_describe_statistics(grid, aggregate.confidence),
     ]
-    settings = list_further_settings(results, aggregate.options, has_players=_has_players(grid))
+    settings = list_further_settings(results, aggregate.options)
     return f"{' '.join(sentences)}\n{settings}"
 
 
@@ -98,7 +98,7 @@ def _describe_explanations(
     summaries = [cell.summary for column in grid.columns for cell in column.cells.values()]
     if sources := sorted({row["order_model"] for row in summaries if row.get("order_model")}):
         yield f"Orders were taken from {' and '.join(sources)}."
-    if _has_players(grid):
+    if "players" in statement.facts:
         yield f"Each image was divided into {statement.facts['players'].text}."
     for fill, names in masked.items():
         yield f"For {join_words(names)}, the hidden parts were {fill}."
@@ -174,11 +174,6 @@ def _describe_statistics(grid: MetricGrid, confidence: float) -> Iterator[str]:
 
 def _describe_control(method: GridMethod) -> str:
     return MethodTraits(method.component).description or method.title
-
-
-def _has_players(grid: MetricGrid) -> bool:
-    """Check whether the division of the images matters to any value of a table."""
-    return any(column.over for column in grid.columns) or any(map(_ranks_players, grid.methods))
 
 
 def _ranks_players(method: GridMethod) -> bool:

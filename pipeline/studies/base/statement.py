@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ...attribution.metrics.full_heatmaps import has_pooled_heatmap
 from ...core.facts import EXPLAINED_OUTPUTS, GIVEN, INPUT_FACTS, Fact, Source
 from ...core.storage.provenance import StoredSettings
 from ...core.system.counts import join_words
@@ -44,6 +45,13 @@ class NamedResult(NamedTuple):
 
     description: ResultDescription
     names: Mapping[str, Any]
+    method: Any = None
+
+    @property
+    def has_players(self) -> bool:
+        """Whether the division of the images matters to the method or to the metric."""
+        is_over_players = self.description.stored.metric_traits.get("is_over_players", True)
+        return is_over_players or not has_pooled_heatmap(self.method)
 
 
 @dataclass(frozen=True)
@@ -92,14 +100,14 @@ def state_work(settings: Mapping[str, Any], work: "Work") -> Statement:
     describer, results = Describer(settings.get("plugins", ())), []
     for subwork in work.subworks:
         stored = StoredSettings.parse(build_provenance(settings, subwork))
-        descriptions = (describer.describe(stored, method) for method in stored.fingerprints)
-        results += [NamedResult(description, subwork.names) for description in descriptions]
+        for name, method in getattr(subwork, "methods", {}).items():
+            results.append(NamedResult(describer.describe(stored, name), subwork.names, method))
     return state_results(results, work.classes.names)
 
 
 def state_results(results: Sequence[NamedResult], class_names: Sequence[str] = ()) -> Statement:
     """Collect the facts of results that share their model, their input and their target."""
-    first, names = results[0]
+    first, names, _ = results[0]
     facts = _state_network(first, str(names["model"])) | _state_decoding(first.stored.dataset)
     facts |= first.stored.read_model_facts()
     if "activation" in facts and (n_classes := first.stored.n_classes):
@@ -110,10 +118,10 @@ def state_results(results: Sequence[NamedResult], class_names: Sequence[str] = (
     text = describe_target(first.stored, class_names)
     facts["target"] = state_choice(target, text, "target", is_given=is_given)
     facts["methods"] = _state_methods(results)
-    maskings = [x.names["masking"] for x in results]
-    facts |= state_masking([x.names["players"] for x in results], maskings)
+    maskings = [str(x.names["masking"]) for x in results]
+    facts |= state_masking([x.names["players"] for x in results if x.has_players], maskings)
     with_curves = (x for x in results if x.description.stored.metric_traits.get("has_curve", True))
-    if (fills := {x.names["curve_masking"] for x in with_curves}) - {*maskings}:
+    if (fills := {str(x.names["curve_masking"]) for x in with_curves}) - {*maskings}:
         text = f"in the curves {join_words([describe_fill(x) for x in sorted(fills)], 'or')}"
         facts["curve_masking"] = state_choice(sorted(fills), text, "masking@curve_masking")
     facts["metrics"] = _state_metrics(results)
@@ -124,10 +132,16 @@ def state_masking(players: Iterable[str], maskings: Iterable[str]) -> dict[str, 
     """Say what is hidden and how, given the names that rows have for these components."""
     players, maskings = sorted(set(map(str, players))), sorted(set(map(str, maskings)))
     parts = join_words(list(map(describe_players, players)), "or")
-    fills = join_words(list(map(describe_fill, maskings)), "or")
+    fills = join_words(
+        [describe_fill(x) + " (the mean colour)" * (x == "zero") for x in maskings], "or"
+    )
+    masking = state_choice(maskings, fills, "masking", is_given=maskings != ["zero"])
+    if not players:
+        return {"masking": replace(masking, text=f"pixels {fills}")}
+    is_given = players != ["grid7"]
     return {
-        "players": state_choice(players, parts, "players", is_given=players != ["grid7"]),
-        "masking": state_choice(maskings, fills, "masking", is_given=maskings != ["zero"]),
+        "players": state_choice(players, parts, "players", is_given=is_given),
+        "masking": masking,
     }
 
 
@@ -169,6 +183,8 @@ def _state_network(description: ResultDescription, name: str) -> dict[str, Fact]
     """Say where the weights come from, and what is unusual about the network."""
     stored, precision = description.stored, description.model.precision
     weights = stored.model.get("weights", "")
+    if description.model.loader == "PickledNetwork" and weights is None:
+        weights = ""  # Its file holds them.
     is_given = weights is not None and weights not in RELEASED_WEIGHTS
     if weights is None:
         text = "no file of weights, so it has those that its code creates"
@@ -202,7 +218,7 @@ def _state_decoding(dataset: Mapping[str, Any]) -> dict[str, Fact]:
 
 def _state_methods(results: Sequence[NamedResult]) -> Fact:
     """Say which output of the model each method explains."""
-    outputs = {x.method.name: x.stored.get_explained_output(x.fingerprint) for x, _ in results}
+    outputs = {x.method.name: x.stored.get_explained_output(x.fingerprint) for x, *_ in results}
     by_output: dict[str, list[str]] = {}
     for method, output in outputs.items():
         by_output.setdefault(output, []).append(method)
@@ -213,7 +229,7 @@ def _state_methods(results: Sequence[NamedResult]) -> Fact:
 def _state_metrics(results: Sequence[NamedResult]) -> Fact:
     """Name the metrics, and those among them that do not use the masking of the run."""
     metrics: dict[str, None] = {}
-    for description, names in results:
+    for description, names, _ in results:
         listed, settings = description.stored.metric_list, description.metric.component.settings
         name = listed["name"] if listed else str(names["judge"])
         has_own = any(key.endswith("masking") and value for key, value in settings.items())
@@ -239,6 +255,8 @@ def _format_source(facts: Sequence[Fact]) -> str:
     if not first.is_assumed:
         return "[given]" if first.source == "given" else f"[from {first.origin}]"
     keys = [x.removeprefix(PREPROCESSING_PREFIX) for x in settings]
-    if len(keys) > 1 and all(x.startswith(PREPROCESSING_PREFIX) for x in settings):
+    if "mean" in keys:  # Whoever states the mean also states the order of the colours.
+        keys = [key for key in keys if key != "rgb_channels"]
+    if len(settings) > 1 and all(x.startswith(PREPROCESSING_PREFIX) for x in settings):
         settings = [f"{PREPROCESSING_PREFIX}{{{','.join(keys)}}}"]
     return format_assumption(f"from {first.origin}; set {', '.join(settings)}")
