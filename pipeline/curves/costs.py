@@ -9,7 +9,7 @@ at the speed that was observed until then.
 
 import math
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Container, Generator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -28,12 +28,13 @@ from ..errors import UsageError
 from ..inference.answers import attach_question, request_question
 from ..inference.engine import Engine
 from ..inference.engine.memory import PeakMemory
-from ..inference.game import Coalitions, Query
+from ..inference.game import OBJECTIVES, Coalitions, Query
 from ..inference.game.session import EngineCoroutine
 from ..inference.masking import Masking
 from ..models.questions import Question
 from .disk_space import ScoredOrder, estimate_stored_bytes, guess_row_bytes
 from .dry_run import RandomOutputs
+from .estimates import get_scoring_masking
 from .work import CurvesWork, PreparedImage
 
 VISIBLE_FRACTIONS = (0.02, 0.25, 0.5, 0.75, 1.0)
@@ -96,7 +97,8 @@ def estimate_costs(
     timing_set = _select_timing_set(work, refs, timed_images, deadline=start + seconds / 2)
 
     timings: dict[Masking, _MaskingTiming] = {}
-    maskings = dict.fromkeys((work.masking, work.curve_masking))
+    scoring_maskings = (get_scoring_masking(work, objective) for objective in OBJECTIVES)
+    maskings = dict.fromkeys((work.masking, work.curve_masking, *scoring_maskings))
     for masking in maskings:
         report_progress(f"Timing forward passes with the masking {get_component_name(masking)}")
         budget_s = (deadline - time.monotonic()) / (2 * len(maskings))
@@ -207,14 +209,16 @@ class _RehearsalTotals:
 
     Attributes:
         method_coalitions: The number of the method's coalitions, by their visible fraction.
-        metric_coalitions: The same counts for the metric.
+        metric_coalitions: The same counts for the metric, under each of its maskings.
         seconds: The device time of the requests that were really computed.
         method_seconds: The part of `seconds` that the method has needed.
         failures: The number of failed images, by error message.
     """
 
     method_coalitions: Counter[float] = field(default_factory=Counter)
-    metric_coalitions: Counter[float] = field(default_factory=Counter)
+    metric_coalitions: defaultdict[Masking, Counter[float]] = field(
+        default_factory=lambda: defaultdict(Counter)
+    )
     seconds: float = 0.0
     method_seconds: float = 0.0
     rows_by_image: list[list[ScoredOrder]] = field(default_factory=list)
@@ -348,7 +352,7 @@ def _estimate_end_point_cost(
 ) -> MethodCost:
     """Estimate the work that all methods share: the questions, and the ends of the curves."""
     # Each image needs the full coalition once, and the empty coalition once for each masking.
-    end_forwards = (1 + len(timings)) * timing_set.n_explainable_images
+    end_forwards = (1 + len({work.masking, work.curve_masking})) * timing_set.n_explainable_images
     end_seconds = end_forwards * timings[work.masking].max_seconds_per_forward
     questions = timing_set.question_counters
     return MethodCost(
@@ -371,7 +375,6 @@ def _estimate_method_cost(
 ) -> MethodCost:
     """Rehearse one method until the deadline, and extrapolate its cost to the whole dataset."""
     method_timing = timings[work.masking]
-    metric_timing = timings[work.curve_masking]
     totals = _RehearsalTotals(failures=timing_set.failures.copy())
     engine = Engine(work.model)
     peak_memory = PeakMemory(work.model.device)
@@ -381,15 +384,15 @@ def _estimate_method_cost(
     peak_bytes = max(0, peak_memory.measure_bytes())
     if totals.method_coalitions:
         peak_bytes = max(peak_bytes, method_timing.peak_bytes)
-    if totals.metric_coalitions:
-        peak_bytes = max(peak_bytes, metric_timing.peak_bytes)
+    scored = [(timings[masking], n) for masking, n in totals.metric_coalitions.items() if n]
+    peak_bytes = max([peak_bytes, *(timing.peak_bytes for timing, _ in scored)])
 
     if has_finished:
         scale = timing_set.scale
-        n_coalitions = totals.method_coalitions.total() + totals.metric_coalitions.total()
+        n_coalitions = totals.method_coalitions.total() + sum(n.total() for _, n in scored)
         forwards = n_coalitions + engine.counters.forwards
         seconds = totals.seconds + method_timing.estimate_seconds(totals.method_coalitions)
-        seconds += metric_timing.estimate_seconds(totals.metric_coalitions)
+        seconds += sum(timing.estimate_seconds(counts) for timing, counts in scored)
         if is_explained:
             seconds -= totals.method_seconds
             seconds -= method_timing.estimate_seconds(totals.method_coalitions)
@@ -399,6 +402,10 @@ def _estimate_method_cost(
         row_bytes = estimate_stored_bytes(totals.rows_by_image)
     else:
         scale = timing_set.n_explainable_images
+        metric_timing = max(
+            (timings[get_scoring_masking(work, objective)] for objective in OBJECTIVES),
+            key=lambda timing: timing.max_seconds_per_forward,
+        )
         forwards, seconds, row_bytes = _bound_image_cost(
             work, name, engine.counters, method_timing, metric_timing, is_explained
         )
@@ -471,9 +478,10 @@ def _rehearse(
     totals.seconds += cost.seconds
     totals.method_seconds += cost.seconds
 
-    session.program_factory = partial(random_outputs, visible_fractions=totals.metric_coalitions)
     rows: list[ScoredOrder] = []
     for objective, attribution in explanation.items():
+        counts = totals.metric_coalitions[get_scoring_masking(work, objective)]
+        session.program_factory = partial(random_outputs, visible_fractions=counts)
         # The metric can reuse the outputs along a search only if both use the same masking.
         path = attribution.path if work.masking == work.curve_masking else None
         scored = attribution

@@ -74,7 +74,7 @@ class CurvesForecast:
                 n_scoring = subwork.estimate_forwards(row, row) - END_POINT_FORWARDS
                 is_reused = subwork.uses_one_masking and subwork.methods[name].searches
                 if not is_reused or (name, objective) in known:
-                    forwards[_get_scoring_masking(subwork, objective)] += n_scoring
+                    forwards[get_scoring_masking(subwork, objective)] += n_scoring
 
         work = self._explaining
         n_explaining = self.work.estimate_forwards(self.requested, self.known)
@@ -100,7 +100,7 @@ class CurvesForecast:
         ]
 
 
-def _get_scoring_masking(work: CurvesWork, objective: Objective) -> Masking:
+def get_scoring_masking(work: CurvesWork, objective: Objective) -> Masking:
     """Return the masking under which a work's metric runs the model."""
     metric = work.metric.metric if isinstance(work.metric, Estimated) else work.metric
     own = metric.get_masking(objective) if isinstance(metric, CurveMetric) else None

@@ -1,25 +1,31 @@
 """The estimated duration of a run includes the cost of its maskings."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
+from pipeline.attribution.methods.random import Random
+from pipeline.attribution.metrics.pixel_steps import PixelSteps
 from pipeline.curves import announcer
+from pipeline.curves.costs import estimate_costs
+from pipeline.data.shards import Shards
 from pipeline.inference.engine import device
 from pipeline.inference.game import pass_sample
 from pipeline.inference.masking.blur import Blur
 from pipeline.inference.masking.linear_imputation import LinearImputation
 from pipeline.inference.masking.pixel_masking import PixelMasking
 from tests.support.commands import run_job_inline
+from tests.support.one_image import build_curves_work
 
 IMAGES = 2
 PIXELS = "metrics=[smdl_iclr] metrics.smdl_iclr.deletion_masking=linear_imputation"
 
 
 @pytest.fixture
-def estimate(demo_shards, tmp_path, monkeypatch):
+def simulated_costs(monkeypatch):
     """On its clock, an imputed image takes a second, a blur 1,000 s, and nothing else any time."""
-    now, estimates = [0.0], []
+    now = [0.0]
     fill = Blur.fill
 
     def impute(masking, model, parts):
@@ -30,10 +36,6 @@ def estimate(demo_shards, tmp_path, monkeypatch):
         now[0] += 1000
         return fill(*arguments)
 
-    def stop(low_s, high_s):
-        estimates.append(high_s / 1.6)
-        raise KeyboardInterrupt
-
     def read_clock():
         now[0] += 1e-6
         return now[0]
@@ -43,6 +45,17 @@ def estimate(demo_shards, tmp_path, monkeypatch):
     monkeypatch.setattr(pass_sample, "time", clock)
     monkeypatch.setattr(LinearImputation, "compose", impute)
     monkeypatch.setattr(Blur, "fill", blur)
+
+
+@pytest.fixture
+def estimate(demo_shards, tmp_path, monkeypatch, simulated_costs):
+    """Returns the seconds that `run` announces for an image."""
+    estimates = []
+
+    def stop(low_s, high_s):
+        estimates.append(high_s / 1.6)
+        raise KeyboardInterrupt
+
     monkeypatch.setattr(announcer, "format_duration_range", stop)
 
     def run(*settings):
@@ -73,3 +86,12 @@ def estimate(demo_shards, tmp_path, monkeypatch):
 def test_each_pass_is_timed_under_its_own_masking(estimate, settings, expected_s):
     """The ends of the curves add up to three passes."""
     assert estimate(*settings.split()) == pytest.approx(expected_s, abs=3.5)
+
+
+@pytest.mark.usefixtures("simulated_costs")
+def test_a_plan_times_a_curve_under_the_masking_of_its_metric(small_model, demo_shards):
+    metric = PixelSteps(insertion_steps=4, deletion_steps=10, deletion_masking=LinearImputation())
+    data = Shards(name="demo", shards=demo_shards)
+    work = build_curves_work(small_model, methods={"chance": Random()}, metric=metric)
+    _, cost = estimate_costs(replace(work, data=data), list(data.index())[:1], timed_images=1)
+    assert 3600 * cost.device_hours == pytest.approx(9, abs=1.5)
