@@ -14,7 +14,7 @@ from torch.nn.parallel import DataParallel, DistributedDataParallel
 from torch.optim.swa_utils import AveragedModel
 
 from ..core.facts import GIVEN
-from ..core.system.devices import is_out_of_memory
+from ..core.system.devices import choose_memory_format, is_out_of_memory
 from ..core.system.error_messages import format_one_line
 from ..errors import UsageError
 from .classifier_head import compute_logits
@@ -106,7 +106,7 @@ def prepare_model(
         logger.warning(warning)
     check_class_count(logits_1K.shape[1], output)
 
-    optimised = _optimise_for_device(module, x_1CHW, logits_1K, device, PRECISION_DTYPES[precision])
+    optimised = _optimise_for_device(module, x_1CHW, logits_1K, device, precision)
     model = Model(
         module=optimised,
         merged_network=None if optimised is module else MergedNetwork(optimised, module),
@@ -278,7 +278,7 @@ def _is_plain_classifier(module: nn.Module, x_1CHW: Tensor) -> bool:
 
 
 def _optimise_for_device(
-    module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor, device: Device, dtype: torch.dtype
+    module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor, device: Device, precision: str
 ) -> nn.Module:
     """Return the network with fused layers, on its device, in its dtype and best memory format.
 
@@ -286,9 +286,13 @@ def _optimise_for_device(
 
     Batch norms are folded on every device, but activations are fused only for fp32 on a CPU.
     """
+    dtype = PRECISION_DTYPES[precision]
     can_fuse = torch.device(device).type == "cpu" and dtype == torch.float32
     optimised = merge_layers(module, x_BCHW, logits_BK, fuses_activations=can_fuse)
-    memory_format = torch.channels_last if _suits_channels_last(module) else torch.contiguous_format
+    memory_format = torch.contiguous_format
+    if _suits_channels_last(module):
+        allows_tf32 = precision == "tf32"
+        memory_format = choose_memory_format(torch.device(device), dtype, allows_tf32=allows_tf32)
     optimised.to(device=device, dtype=dtype).to(memory_format=memory_format)  # type: ignore[call-overload]
     moved_BCHW = x_BCHW.to(device, dtype)
     if moved_BCHW is x_BCHW or not _find_forward_error(optimised, moved_BCHW):

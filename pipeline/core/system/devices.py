@@ -126,6 +126,14 @@ def has_tf32(device: torch.device) -> bool:
     return is_nvidia and torch.cuda.get_device_properties(device).major >= 8
 
 
+def choose_memory_format(
+    device: torch.device, dtype: torch.dtype, *, allows_tf32: bool
+) -> torch.memory_format:
+    """Return the layout for convolutions. On CUDA, only tensor cores gain from channels-last."""
+    lacks_tensor_cores = device.type == "cuda" and dtype == torch.float32 and not allows_tf32
+    return torch.contiguous_format if lacks_tensor_cores else torch.channels_last
+
+
 def has_fast_bfloat16(device: torch.device) -> bool:
     """Check whether a device is a GPU that computes in bfloat16.
 

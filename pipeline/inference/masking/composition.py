@@ -1,4 +1,4 @@
-"""Build a batch of masked images (B, C, H, W), with the channels last, from images and fills.
+"""Build a batch of masked images (B, C, H, W) from images and fills.
 
 A CPU is limited by the work per pixel, and a GPU by the number of operations, so each has its own
 function. Their results are equal. In tensor names, I counts the images and R the runs of an image.
@@ -11,7 +11,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from ...core.system.devices import copy_array_to_device
+from ...core.system.devices import choose_memory_format, copy_array_to_device
 from ...models import Model
 from .protocol import ImageCoalitions
 
@@ -92,7 +92,13 @@ def compose_in_few_operations(model: Model, parts: list[ImageCoalitions]) -> Ten
         torch.stack(images).index_select(0, image_B),
         torch.stack(fills).index_select(0, image_B),
     )
-    return masked_BCHW.to(model.dtype, memory_format=torch.channels_last)
+    return convert_for_model(masked_BCHW, model)
+
+
+def convert_for_model(x_BCHW: Tensor, model: Model) -> Tensor:
+    """Give a batch the dtype and the memory layout in which a model computes."""
+    memory_format = choose_memory_format(model.device, model.dtype, allows_tf32=model.allows_tf32)
+    return x_BCHW.to(model.dtype, memory_format=memory_format)
 
 
 def _view_bytes(tensor: Tensor) -> np.ndarray:

@@ -15,6 +15,7 @@ from torch import Tensor
 from ...core.components.limits import at_least, check_limits, setting
 from ...models import Model
 from ..engine.device import to_device
+from .composition import convert_for_model
 from .multigrid import fill_harmonically
 from .pixel_masking import PixelMasking
 from .protocol import ImageCoalitions
@@ -61,7 +62,7 @@ class LinearImputation(PixelMasking):
         noise_CHW = self.noise * scale_C11 * _draw_noise(self.seed, imputed_BCHW.shape[1:])
         noisy_BCHW = imputed_BCHW + to_device(noise_CHW, model.device)
         masked_BCHW = torch.where(hidden_BHW[:, None], noisy_BCHW, imputed_BCHW)
-        return masked_BCHW.to(model.dtype, memory_format=torch.channels_last)
+        return convert_for_model(masked_BCHW, model)
 
 
 @lru_cache(maxsize=4)

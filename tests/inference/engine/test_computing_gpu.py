@@ -7,20 +7,26 @@ import pytest
 import torch
 from torch import nn
 
-from jobs import audit
+from jobs import audit, evaluate
 from pipeline.api import explain, value_function
 from pipeline.api.presets import build_preset
 from pipeline.attribution.methods.integrated_gradients import IntegratedGradients
 from pipeline.audits.findings.networks.features import FeatureMapProgram
 from pipeline.core.system import devices
-from pipeline.core.system.torch_state import seed_host_generator, set_float32_precision
+from pipeline.core.system.torch_state import (
+    preserve_torch_settings,
+    seed_host_generator,
+    set_float32_precision,
+)
 from pipeline.inference.engine import Engine, ObjectRows, PerRowProgram, Request
+from pipeline.inference.masking.composition import convert_for_model
 from pipeline.models import Model
 from pipeline.models.timm import TimmModel
 from pipeline.studies.base import registry
 from pipeline.studies.base.work import load_configured_model
 from tests.support.colour_network import RED, SETTINGS, save_image
 from tests.support.computing_gpu import use_computing_gpus
+from tests.support.simulated_card import give_this_process_a_card
 
 pytestmark = pytest.mark.filterwarnings(
     "ignore:images. The normalisation of these tensors is unknown"
@@ -214,3 +220,20 @@ def test_apples_gpu_is_chosen_where_it_exists(monkeypatch):
     monkeypatch.setattr(torch.accelerator, "is_available", lambda: True)
     monkeypatch.setattr(torch.accelerator, "current_accelerator", lambda: torch.device("mps"))
     assert devices.choose_device() == "mps"
+
+
+@pytest.mark.parametrize(("precision", "is_last"), [("fp32", False), ("tf32", True)])
+def test_a_card_gets_the_channels_last_only_for_its_tensor_cores(precision, is_last):
+    settings = evaluate.main.settings(
+        [
+            "dataset=x.tar",
+            "model=test_resnet",
+            "model.weights=random",
+            f"engine.precision={precision}",
+        ]
+    )
+    with give_this_process_a_card(), preserve_torch_settings():
+        model = load_configured_model(settings, "cuda")
+        convs = (layer for layer in model.module.modules() if isinstance(layer, nn.Conv2d))
+        for tensor in (next(convs).weight, convert_for_model(IMAGES.to("cuda"), model)):
+            assert tensor.is_contiguous(memory_format=torch.channels_last) == is_last
