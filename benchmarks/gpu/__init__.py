@@ -1,6 +1,7 @@
 """Estimate the speed of the default `run` on a GPU, without a GPU.
 
     python -m benchmarks.gpu /data/imagenet-val vit_tiny
+    python -m benchmarks.gpu /data/imagenet-val vit_base --answers resnet18
     python -m benchmarks.gpu /data/imagenet-val vit_tiny --images 8 --stride 1  # No replay.
 
 The command's own planner chooses the workers, their memory and the precision. The defaults describe
@@ -12,14 +13,16 @@ recording. It fails if a search requests anything else. Calls and rows are count
 `--stride` calls of a program is also computed, which gives its operations, its arithmetic, and the
 difference between its values and the recorded values.
 
-Such a call is then launched again without its arithmetic. Its time on the host is the CPU time of
+Recording one image of ViT-B takes minutes on a CPU. With `--answers`, the searches therefore follow
+the recording of a cheaper model under the same masking. The sampled calls still launch the named
+model, but skip its arithmetic, so its operations and FLOPs are counted, and no values are compared.
+
+A sampled call is launched again without its arithmetic. Its time on the host is the CPU time of
 that launch, including the interception of each operation, plus `--launch-us` for each operation.
 The estimate is optimistic: it assumes that the card reaches `--tflops`, that a kernel takes at
 least `--launch-us`, and that the workers take turns on the card without a loss.
 
 On a real card, `pixel-quorum run` itself prints its speed and the card's busy share.
 
-The manual's figures replay eight recorded images on a busy AMD EPYC with AVX2. An image takes 34 ms
-on the card. On the host, it takes 156 ms with one worker, and 199 ms with four. Repeated images
-make the same requests at the same time, which fills the batches.
+Repeated images make the same requests at the same time, which fills the batches.
 """

@@ -27,6 +27,8 @@ def estimate_speed(
         "workers": n_workers,
         "most images in flight": costs["in_flight"],
         "calls": costs["calls"],
+        "passes": costs["rows"],
+        "batch sizes in the whole run": costs["batch_sizes"],
         "median rows of a call": costs["median_rows"],
         "tensor operations": costs["operations"],
         "waits for the device": costs["waits"],
@@ -40,6 +42,9 @@ def estimate_speed(
         "the same for the estimates of probes": costs["probe_difference"],
         "estimate: arithmetic on the card (ms)": 1e3 * arithmetic_s,
         "estimate: images/s": 1 / max(card_s, host_s / n_workers),
+        "estimate: busy share (%)": 100 * min(1, n_workers * card_s / host_s),
+        "the same if each worker waits for its kernels (%)": 100
+        * min(1, n_workers * card_s / (host_s + card_s)),
     }
 
 
@@ -51,6 +56,9 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("data", type=Path, help="A directory of tars.")
     parser.add_argument("model", choices=MODELS)
     parser.add_argument("settings", nargs="*", help="Further settings of `run`.")
+    parser.add_argument(
+        "--answers", choices=MODELS, help="Replay the searches of a cheaper model's recording."
+    )
     parser.add_argument("--pixels", type=int, default=224, help="The side of the input.")
     parser.add_argument("--images", type=int, nargs="+", default=[500, 50_000])
     parser.add_argument("--recorded", type=int, default=8, help="The images that are repeated.")
@@ -73,12 +81,18 @@ def main() -> None:
     overrides += options.settings
     allocation = Allocation(options.cores, options.host_gb << 30, options.gpu_gb << 30)
     plans = {n_images: plan_workers(overrides, n_images, allocation) for n_images in options.images}
-    folder = options.out / compute_fingerprint(overrides)
-    record_images(overrides, folder)
+    recorded = overrides
+    if options.answers:
+        recorded = list_overrides(options.data, options.answers, options.pixels, options.recorded)
+        recorded += options.settings
+    folder = options.out / compute_fingerprint(recorded)
+    record_images(recorded, folder)
     columns = []
     for n_images, (n_workers, free_bytes) in plans.items():
         n_replayed = min(n_images // n_workers, options.replayed)
-        costs = replay_images(overrides, folder, n_replayed, options.stride, free_bytes)
+        costs = replay_images(
+            overrides, folder, n_replayed, options.stride, free_bytes, computes=not options.answers
+        )
         columns.append(estimate_speed(costs, options.tflops, options.launch_us, n_workers))
     print(f"| images | {' | '.join(map(str, plans))} |\n|---|{'---|' * len(plans)}")
     for name in columns[0]:

@@ -14,7 +14,9 @@ from pipeline.studies.base.work import load_configured_model
 IMAGES_IN_FLIGHT = 16
 MODELS = {
     "vit_tiny": "model=vit_tiny_patch16_224 model.kwargs.img_size={pixels} masking=token_drop",
-    "resnet18": "model=resnet18 masking=zero",
+    "resnet18": "model=resnet18",
+    "resnet50": "model=resnet50",
+    "vit_base": "model=vit_base_patch16_224 model.kwargs.img_size={pixels}",
 }
 
 

@@ -28,6 +28,7 @@ class SampledProgram:
     """Counts all calls of a program, and computes every `stride`-th. The others answer None.
 
     Attributes:
+        computes: With False, even the sampled calls skip their arithmetic, and answer None.
         rows: The number of rows of each call.
         tokens: The tokens of all calls.
         sampled: The totals of the computed calls.
@@ -36,6 +37,7 @@ class SampledProgram:
 
     program: Any
     stride: int
+    computes: bool
     rows: list[int] = field(default_factory=list)
     tokens: int = 0
     sampled: Counter = field(default_factory=Counter)
@@ -62,14 +64,14 @@ class SampledProgram:
 
     def _measure_call(self, model: Any, pieces: list[Any]) -> list[Any]:
         """Compute the answers to a batch, and launch it a second time to measure the host."""
-        with OperationCounter(self.sampled) as counter:
+        with OperationCounter(self.sampled, computes=self.computes) as counter:
             outputs = self.program.launch(model, pieces, lambda _: None)
         started_at = time.thread_time()
         with WithoutArithmetic(counter.layouts) as repetition:
             self.program.launch(model, pieces, lambda _: None)
         answers = self.program.answer(outputs, pieces)
         self.sampled["seconds"] += time.thread_time() - started_at - repetition.computing_s
-        return answers
+        return answers if self.computes else [None] * len(pieces)
 
     def answer(self, outputs: list[Any], pieces: list[Any]) -> list[Any]:
         """Return the answers, which `launch` has already split."""
@@ -86,6 +88,7 @@ class SampledProgram:
         scale = n_calls / sampled["calls"]
         return Counter(
             calls=n_calls,
+            rows=sum(self.rows),
             waits=n_calls + scale * sampled["waits"],
             operations=scale * sampled["operations"],
             launches_s=scale * sampled["seconds"],
@@ -98,6 +101,7 @@ class Replay:
     """Answers tasks from their recordings. With a `stride` of 1, they get the computed answers."""
 
     stride: int
+    computes: bool
     programs: dict[Any, SampledProgram] = field(default_factory=dict)
     compared_values: list[tuple[bool, Any, Any]] = field(default_factory=list)
     n_equal_orders: int = 0
@@ -118,7 +122,7 @@ class Replay:
             if checksum and checksum == recorded_checksum and reply.answer is not None:
                 is_exact = type(request.program) is CoalitionProgram
                 self.compared_values.append((is_exact, reply.answer, answer))
-            if self.stride > 1:
+            if self.stride > 1 or not self.computes:
                 if checksum != recorded_checksum:
                     raise RuntimeError("A search has left its recording. Record the images again.")
                 reply = type(reply)(answer, *reply[1:])
@@ -134,7 +138,7 @@ class Replay:
 
     def _get_sampled_program(self, program: Any) -> Any:
         if (sampled := self.programs.get(program)) is None:
-            sampled = self.programs[program] = SampledProgram(program, self.stride)
+            sampled = self.programs[program] = SampledProgram(program, self.stride, self.computes)
         return sampled
 
 
@@ -157,9 +161,18 @@ def run_like_a_worker(work: Any, engine: Engine, tasks: Iterable[Task], free_byt
 
 
 def replay_images(
-    overrides: list[str], folder: Path, n_images: int, stride: int, free_bytes: float
+    overrides: list[str],
+    folder: Path,
+    n_images: int,
+    stride: int,
+    free_bytes: float,
+    *,
+    computes: bool = True,
 ) -> dict[str, float]:
-    """Return the costs of one image. The recorded images repeat until there are `n_images`."""
+    """Return the costs of one image. The recorded images repeat until there are `n_images`.
+
+    Without `computes`, no values are compared, so the recording may be that of another model.
+    """
     work = load_work(overrides)
     work = replace(work, model=replace(work.model, imitates_gpu=True))
     engine = Engine(work.model)
@@ -168,7 +181,7 @@ def replay_images(
     recordings = [read_recording(folder, index) for index in range(len(refs))]
     gc.freeze()  # A worker does the same after its imports.
 
-    replay = Replay(stride)
+    replay = Replay(stride, computes)
     started_at = time.thread_time()
     indices = (index % len(refs) for index in range(n_images))
     tasks = [replay.run_task(start_task(work, refs[index]), recordings[index]) for index in indices]
@@ -182,6 +195,7 @@ def replay_images(
     totals.update(equal=replay.n_equal_orders)
     return {name: total / n_images for name, total in totals.items()} | {
         "in_flight": max_in_flight,
+        "batch_sizes": len({rows for program in programs for rows in program.rows}),
         "median_rows": float(np.median([rows for program in programs for rows in program.rows])),
         "difference": replay.find_largest_difference(exact=True),
         "probe_difference": replay.find_largest_difference(exact=False),

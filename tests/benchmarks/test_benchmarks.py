@@ -11,7 +11,7 @@ import pytest
 import torch
 from PIL import Image
 
-from benchmarks.gpu import recording, replay
+from benchmarks.gpu import operations, recording, replay
 from benchmarks.support import turns
 from pipeline.runtime.run.settings import WORKER_ENVIRONMENT
 
@@ -77,5 +77,9 @@ def test_a_replay_makes_the_calls_of_a_real_run(tmp_path, monkeypatch):
     assert replayed["calls"] == real["calls"] == real["waits"]
     for name in ("flops", "operations"):
         assert replayed[name] == pytest.approx(real[name], rel=0.15)
+    monkeypatch.setattr(operations, "MIN_SKIPPED_NUMBERS", 10_000)
+    skipped = replay.replay_images(overrides, tmp_path, 2, 3, 2**30, computes=False)
+    for name in ("flops", "operations", "calls", "equal"):
+        assert skipped[name] == replayed[name]
     with pytest.raises(RuntimeError, match="left its recording"):
         replay.replay_images([*overrides, "methods.moxi_fast.quality=draft"], tmp_path, 2, 3, 2**30)
