@@ -26,7 +26,7 @@ from pipeline.curves.study import summarize_curves
 from pipeline.studies.base import AggregationOptions
 from tests.support import pets
 from tests.support.commands import run_job_inline
-from tests.support.processes import JobProcess
+from tests.support.processes import ROOT, run_job
 
 NETWORK = ("model=module", "model.name=tests.support.pets.network", "model.weights=pets.pth")
 STATED = (
@@ -145,9 +145,8 @@ def test_a_night_states_its_own_checkpoint(without_report):
 @pytest.mark.thorough
 def test_a_run_on_ray_states_the_same_facts(sound_output, shared_ray):
     words = [*NETWORK, STATED, "methods=[saliency,occlusion]", shared_ray, "dataset.limit=1"]
-    process = JobProcess("evaluate", *DATA, *words, "tracking=disabled", "out=ray")
-    output = process.wait()
-    assert process.returncode == 0, output
+    words += ["tracking=disabled", "out=ray"]
+    process = run_job("evaluate", *DATA, *words, cwd=Path.cwd(), env={"PYTHONPATH": str(ROOT)})
     assert find_statement(process.stdout) == find_statement(sound_output)
 
 
