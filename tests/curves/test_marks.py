@@ -59,6 +59,14 @@ def read_winners(summary):
     return winners
 
 
+def test_a_copy_that_differs_by_rounding_is_no_better_than_its_method(tmp_path):
+    original, copy = make_parts({"original": (0.5, 0.7), "copy": (0.5, 0.7)})
+    for row, copied in zip(original[0], copy[0], strict=True):
+        copied["auc_probability"] = row["auc_probability"] + 1e-7 * (row["key"] == "00")
+    records = summarize(tmp_path, [original, copy]).tables["results"].records
+    assert ["best" in record.values() for record in records] == [True, True]
+
+
 def test_a_failing_method_does_not_decide_between_the_others(tmp_path):
     values = {"steady": (0.95, 0.7), "uneven": (0.05, 0.72), "fragile": (np.nan, 0.3)}
     summary = summarize(tmp_path, make_parts(values))

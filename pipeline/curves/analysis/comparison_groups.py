@@ -52,8 +52,9 @@ class GroupLabels(NamedTuple):
 GROUP_HEADINGS = {**LABEL_HEADINGS, "question": "with"}
 """The labels that can name a comparison group, with the words that precede their values."""
 
-ROUNDING_TOLERANCE = 1e-12
-"""Means whose relative difference is smaller count as equal."""
+ROUNDING_TOLERANCE = 1e-6
+"""Means whose relative difference is smaller count as equal. The model rounds one input differently
+in different batches, which must not make a copy of a method better than the method."""
 
 _KeysByMethod = dict[tuple[str, ...], list[int]]
 """Indices into `ScoredRows.keys`, by the fingerprints of a method. There is one for each seed."""
