@@ -30,7 +30,7 @@ pytestmark = [
 TAG = "pixel-quorum:test"
 SETTINGS = ["model=timm", "model.name=test_efficientnet", "label_check=skip", "players.grid=3"]
 RUN = ["run", "/data/tars/*.tar", *SETTINGS, "model.weights=/data/models/v1.pth"]
-METHODS = "methods=[moxi,gradcam,random_0]"
+METHODS = "methods=[moxi_fast,gradcam,random_0]"
 
 
 @pytest.fixture(scope="module")
@@ -133,7 +133,7 @@ def test_sigterm_ends_a_command_that_is_still_preparing(options, place, status):
         assert begun.exists(), container.communicate()[0]
         ENGINE.terminate(container)
         output, _ = container.communicate(timeout=600)
-        assert container.returncode == status, output
+        assert container.returncode == status and "SIGTERM received" not in output, output
 
 
 def test_every_package_has_its_pinned_version(options):

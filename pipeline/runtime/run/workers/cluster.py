@@ -20,6 +20,7 @@ from .ray_internals import (
     abandon_dead_cluster,
     build_job_config,
     get_session_directory,
+    keep_signal_handlers,
     kill_embedded_ray,
     omit_cluster_services,
 )
@@ -81,6 +82,7 @@ def _init_ray(address: str | None) -> None:
     """
     ensure_writable_cache_dirs()  # Ray writes to the home and the temporary directory.
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
+    keep_signal_handlers()
     options: dict[str, Any] = {"log_to_driver": False, "logging_level": logging.ERROR}
     is_ray_client = "://" in str(address)
     if not is_ray_client:

@@ -22,7 +22,7 @@ from typing import Any
 import psutil
 import ray
 from ray import _raylet
-from ray._private import services, state, utils, worker
+from ray._private import ray_constants, services, state, utils, worker
 from ray._private.node import Node
 from ray.job_config import JobConfig
 from ray.util.client import ray as client
@@ -95,6 +95,14 @@ def _start_process_without_agents(
         command = [word for word in command if word.partition("=")[0] not in IDLE_AGENT_COMMANDS]
         command += [f"{name}={idle_command}" for name, idle_command in IDLE_AGENT_COMMANDS.items()]
     return start_process(command, *args, **kwargs)
+
+
+def keep_signal_handlers() -> None:
+    """Keep Ray from installing its native signal handler in this process, but not in the workers.
+
+    That handler takes SIGTERM for a crash, and aborts the process three seconds later.
+    """
+    ray_constants.RAY_DISABLE_FAILURE_SIGNAL_HANDLER = True
 
 
 def kill_embedded_ray() -> None:
