@@ -93,8 +93,8 @@ def test_the_manuals_cronjob_gives_a_verdict(options, first_run):
     with_gpu, arguments = render_container()
     assert "This job has requested a GPU" in run(with_gpu, *arguments, status=2)
     without_gpu, arguments = render_container("submit.gpus=0")
-    print(run(without_gpu, *arguments))
-    assert (options.volume / "runs/nightly/report/index.html").exists()
+    assert "\npass: " in run(without_gpu, *arguments)
+    assert (options.volume / "runs/nightly/report/reevaluation.html").exists()
 
 
 def test_the_image_explains_itself(options):
