@@ -287,7 +287,7 @@ def test_unloadable_models_raise_one_line_errors(folder, vit, tmp_path_factory, 
     assert TransformersModel(name=edit_config(folder, auto_map=auto_map)).load().has_features
     for settings, message in (
         ({"name": encoder}, r"not a trained classifier, .* weights lack classifier\.bias"),
-        ({"name": bare}, r"no image processor.*preprocessing\.mean and model\.preprocessing\.std"),
+        ({"name": bare}, r"no image processor.*preprocessing\.mean.*\.std.*\.crop_pct"),
         ({"name": wrapped}, rf"Use model=timm model\.name=local-dir:{wrapped}\.$"),
         ({"name": other}, "no image classifier of the type dinov3_vit"),
         ({"name": pickled}, "safetensors.*model.weights=pickled"),
