@@ -45,7 +45,7 @@ model: null  # Unused. Each kind of answer has its own model under explained.
 answer: null  # Unused. The answers are set under explained.
 target: prediction  # Unused. Each kind of answer has its own target under explained.
 metrics: {}  # A list of metrics in place of judge, of which this command uses the first.
-curve_points: null  # Estimate the mean AUCs from about so many points of each curve, such as 8. null scores whole curves.
+curve_points: null  # Estimate the mean AUCs and curves from about so many points of each curve, such as 8. null scores whole curves.
 orders: null  # Another model's run directory. Its orders are scored on this model, and no method is run.
 engine:
   precision: fp32  # The model's own arithmetic: fp32 | tf32 | bf16 | verified (fp32 with ranking=auto). `pixel-quorum compare` shows the effect.

@@ -19,7 +19,7 @@ defaults:
 out: runs/${dataset.name}  # The run directory: a path or any fsspec URL, such as s3://bucket/run.
 target: prediction  # The class to explain: prediction | label | a class index or name
 metrics: {}  # The metrics of the table, as in 'metrics=[regions,pointing]' metrics.pointing.tolerance=0. recommended stands for mosaic and imputed. --help-all lists their names under judge.
-curve_points: null  # Estimate the mean AUCs from about so many points of each curve, such as 8. null scores whole curves.
+curve_points: null  # Estimate the mean AUCs and curves from about so many points of each curve, such as 8. null scores whole curves.
 masks:  # Masks of the objects, for metrics such as mask_iou.
   member: null  # The extension of the mask in a sample, such as seg.png for <key>.seg.png.
   folder: null  # A directory that holds a mask for each image, such as <key>.png or <key>_mask.jpg.

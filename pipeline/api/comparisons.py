@@ -60,7 +60,8 @@ class MethodComparison:
         aucs: One row for each method and objective, as in `summary.csv`. The mean AUC is
             `auc_probability`, between `auc_probability_low` and `auc_probability_high`. With
             `curve_points`, its estimate is `value`.
-        curves: The points of the mean curves with their intervals, as in `curves.parquet`.
+        curves: The points of the mean curves with their intervals, as in `curves.parquet`. With
+            `curve_points`, `is_estimate` and `is_coarse` say how they were obtained.
         edits: The paired `difference` of each edited method from its previous version, between
             `low` and `high`, as in `edits.parquet`.
     """

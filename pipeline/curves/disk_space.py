@@ -11,8 +11,8 @@ from .explainer import encode_attribution
 
 ROW_OVERHEAD_BYTES = 60
 """The approximate size of a row's names and scalar values, with its part of the file's footer."""
-BYTES_PER_LIST_VALUE = 5
-"""A float that rarely repeats, with its index in Parquet's dictionary."""
+BYTES_PER_LIST_VALUE = 4
+"""A float, which compression hardly shrinks."""
 LIST_COLUMNS_PER_ROW = 6
 """The approximate number of columns in a result row that have a value for each player."""
 

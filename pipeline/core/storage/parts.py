@@ -89,6 +89,8 @@ def serialize_table(table: pa.Table) -> bytes:
         table.schema,
         compression="zstd",
         write_page_checksum=True,
+        # The numbers in lists rarely repeat singly, and the compression finds whole repeated lists.
+        use_dictionary=[field.name for field in table.schema if not pa.types.is_nested(field.type)],
         dictionary_pagesize_limit=MAX_DICTIONARY_BYTES,
     ) as writer:
         for start, end in pairwise([0, *_find_group_ends(table)]):

@@ -39,7 +39,8 @@ from ..schedule import ActorReport, Image, Lease
 logger = logging.getLogger(__name__)
 
 FIRST_SEAL_INTERVAL_S = 15.0
-"""The first part is sealed early, so that results can be inspected. Then the interval doubles."""
+"""The first part is sealed early, so that results can be inspected. Then the interval grows."""
+SEAL_INTERVAL_GROWTH = 4
 MAX_SEAL_INTERVAL_S = 600.0
 MIN_HOST_THREADS = 2
 MAX_HOST_THREADS = 16
@@ -356,7 +357,9 @@ class ImagePipeline:
                 if self.writer.is_full or now - sealed_at > seal_interval_s:
                     self.writer.seal()
                     sealed_at = now
-                    seal_interval_s = min(2 * seal_interval_s, MAX_SEAL_INTERVAL_S)
+                    seal_interval_s = min(
+                        SEAL_INTERVAL_GROWTH * seal_interval_s, MAX_SEAL_INTERVAL_S
+                    )
         except Exception as error:
             with self._changed:
                 self._commit_error = error
