@@ -399,7 +399,7 @@ def _estimate_method_cost(
             # The engine cannot tell the method's own passes from those of the metric.
             most_forwards = len(timing_set.images) * work.estimate_metric_forwards(name)
             forwards = min(forwards - totals.method_coalitions.total(), most_forwards)
-        row_bytes = estimate_stored_bytes(totals.rows_by_image)
+        row_bytes = estimate_stored_bytes(totals.rows_by_image, has_stored_orders=is_explained)
     else:
         scale = timing_set.n_explainable_images
         metric_timing = max(

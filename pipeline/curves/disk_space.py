@@ -20,9 +20,20 @@ ScoredOrder = tuple[Attribution, Mapping[str, object]]
 """The content of one row: an attribution, and the columns of its metric."""
 
 
-def estimate_stored_bytes(images: Sequence[Sequence[ScoredOrder]]) -> float:
-    """Estimate what the rows of some images add to files that already hold many others."""
-    contents = [b"".join(_encode_row(*row) for row in rows) for rows in images]
+def estimate_stored_bytes(
+    images: Sequence[Sequence[ScoredOrder]], *, has_stored_orders: bool = False
+) -> float:
+    """Estimate what the rows of some images add to files that already hold many others.
+
+    `has_stored_orders` says that another metric's rows in these files have the same attributions.
+    """
+    contents = [
+        b"".join(
+            _encode_columns(columns if has_stored_orders else {**encode_attribution(x), **columns})
+            for x, columns in rows
+        )
+        for rows in images
+    ]
     n_bytes = len(pa.compress(b"".join(contents), "zstd"))
     if len(images) > 1:  # Whatever all images share, such as a control's heatmap, is stored once.
         n_bytes = (
@@ -31,6 +42,7 @@ def estimate_stored_bytes(images: Sequence[Sequence[ScoredOrder]]) -> float:
     attributions = [attribution for rows in images for attribution, _ in rows]
     # A search also stores `interaction` and `own_value`.
     n_later_values = sum(2 * len(x.order) for x in attributions if x.path is not None)
+    n_later_values *= not has_stored_orders
     return n_bytes + ROW_OVERHEAD_BYTES * len(attributions) + BYTES_PER_LIST_VALUE * n_later_values
 
 
@@ -39,9 +51,9 @@ def guess_row_bytes(n_players: int) -> int:
     return ROW_OVERHEAD_BYTES + LIST_COLUMNS_PER_ROW * BYTES_PER_LIST_VALUE * n_players
 
 
-def _encode_row(attribution: Attribution, columns: Mapping[str, object]) -> bytes:
+def _encode_columns(columns: Mapping[str, object]) -> bytes:
     pieces = []
-    for value in (*encode_attribution(attribution).values(), *columns.values()):
+    for value in columns.values():
         if isinstance(value, list | np.ndarray | Tensor):
             pieces.append(np.asarray(value).astype(np.float32).tobytes())
         elif isinstance(value, str | bytes):

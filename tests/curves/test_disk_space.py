@@ -10,6 +10,11 @@ from pipeline.curves.explainer import encode_attribution
 from pipeline.curves.rows import SCHEMA
 
 
+def add_metric(rows):
+    """Follow each row by one with the same attribution and another curve."""
+    return [x for row in rows for x in (row, row | {"probability": row["probability"][::-1]})]
+
+
 @pytest.mark.parametrize("has_one_heatmap", [False, True])
 def test_the_estimate_counts_a_repeated_heatmap_once_as_parquet_does(has_one_heatmap):
     generator = torch.Generator().manual_seed(0)
@@ -23,3 +28,6 @@ def test_the_estimate_counts_a_repeated_heatmap_once_as_parquet_does(has_one_hea
     rows = [encode_attribution(x) | columns for image in images for x, columns in image]
     n_bytes = len(parts.serialize_table(parts.build_table(rows, {}, SCHEMA)))
     assert estimate_stored_bytes(images[:4]) / 4 == pytest.approx(n_bytes / len(images), rel=0.25)
+    n_added = len(parts.serialize_table(parts.build_table(add_metric(rows), {}, SCHEMA))) - n_bytes
+    estimate = estimate_stored_bytes(images[:4], has_stored_orders=True)
+    assert estimate / 4 == pytest.approx(n_added / len(images), rel=0.5)

@@ -83,14 +83,15 @@ def serialize_table(table: pa.Table) -> bytes:
     The rows of an image stay in one row group, whose dictionary holds each heatmap once.
     """
     table = drop_unused_provenances(table)
+    # The numbers in lists rarely repeat singly, and the compression finds whole repeated lists.
+    flat_columns = [field.name for field in table.schema if not pa.types.is_nested(field.type)]
     buffer = io.BytesIO()
     with pq.ParquetWriter(
         buffer,
         table.schema,
         compression="zstd",
         write_page_checksum=True,
-        # The numbers in lists rarely repeat singly, and the compression finds whole repeated lists.
-        use_dictionary=[field.name for field in table.schema if not pa.types.is_nested(field.type)],
+        use_dictionary=flat_columns,  # type: ignore[arg-type]
         dictionary_pagesize_limit=MAX_DICTIONARY_BYTES,
     ) as writer:
         for start, end in pairwise([0, *_find_group_ends(table)]):

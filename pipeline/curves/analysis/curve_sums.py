@@ -8,6 +8,7 @@ common grid of pixel fractions. Every row then becomes one vector of K values, w
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import product
 from typing import NamedTuple
 
 import numpy as np
@@ -183,11 +184,11 @@ def _read_batch(
 
 def _read_points(scored_rows: ScoredRows, row_n: np.ndarray, table: pa.Table) -> PointsBySubset:
     """Return the points of some rows' curves, by group and by the keys of `CORRECTNESS_NAMES`."""
-    key_n2 = np.stack([scored_rows.group_N[row_n], scored_rows.stored_rows.correct_N[row_n]], 1)
+    group_n, correct_n = scored_rows.group_N[row_n], scored_rows.stored_rows.correct_N[row_n]
     table, points = table.select(["fraction", "stride", *CURVE_COLUMNS]).combine_chunks(), {}
-    for key in set(map(tuple, key_n2.tolist())):
-        positions = np.flatnonzero((key_n2[:, 0] == key[0]) & (key_n2[:, 1] == key[1]))
-        points[key] = CurvePoints.read(row_n[positions], table.take(positions), CURVE_COLUMNS)
+    for key in product(np.unique(group_n).tolist(), CORRECTNESS_NAMES):
+        if len(positions := np.flatnonzero((group_n == key[0]) & (correct_n == key[1]))):
+            points[key] = CurvePoints.read(row_n[positions], table.take(positions), CURVE_COLUMNS)
     return points
 
 
