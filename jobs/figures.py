@@ -109,12 +109,15 @@ def load_curves(run: "Storage", plugins: list[str]) -> "list[MeanCurve]":
     points = paper.read_points(run)
     is_older = "measure" in points.column_names and "is_estimate" not in points.column_names
     if is_older and pc.any(pc.starts_with(points["measure"], ESTIMATE_PREFIX)).as_py():
+        from pixel_quorum.core.storage.selections import describe_pooled_selections
         from pixel_quorum.curves.analysis.aggregate import aggregate_curves
         from pixel_quorum.curves.rows import CURVES
         from pixel_quorum.curves.study import build_curves_table
         from pixel_quorum.studies.base import AggregationOptions
 
         rows = open_rows(run.out, CURVES, "current")
+        for sentence in describe_pooled_selections(rows):
+            print(f"warning: {sentence}", file=sys.stderr)
         table = build_curves_table(aggregate_curves(rows, AggregationOptions(plugins=plugins)))
         points = table.filter(pc.is_in(table["fingerprint"], points["fingerprint"].unique()))
     return paper.parse_mean_curves(points)
@@ -125,13 +128,13 @@ def draw_grids(config: FiguresConfig, styles: "MethodStyles") -> "Iterator[tuple
     from pixel_quorum.analysis.report.image_rows import read_image_rows
     from pixel_quorum.analysis.statistics.attributes import select_subset
     from pixel_quorum.analysis.statistics.stored_rows import StoredRows
-    from pixel_quorum.core.storage import open_rows
     from pixel_quorum.curves.report.gallery_tiles import OrderGallery
     from pixel_quorum.curves.report.order_grid import build_cells, draw_order_grids
     from pixel_quorum.curves.rows import CURVES
+    from pixel_quorum.runtime.report_choice import open_reported_rows
     from pixel_quorum.studies.base.titles import build_group_names
 
-    run = open_rows(config.out, CURVES, "current")
+    run = open_reported_rows(config.out, CURVES)
     images = [(None, key) for key in config.keys]
     if not images and run.count_rows():
         stored = StoredRows.read(run)

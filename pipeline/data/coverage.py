@@ -43,6 +43,8 @@ def measure_coverage(
     if is_open and (read_selection(data).format_settings() or not splits):
         found = data.name_splits(list(_thin_out(selections, n_images)))
         splits = found if found and (splits or len(found) > 1) else splits
+    if data.keys is not None and len(splits) == 1:  # The list has chosen the split.
+        splits = []
     return Coverage(
         n_images=n_images, n_classes=len(labels) or None, n_all_classes=n_classes, splits=splits
     )

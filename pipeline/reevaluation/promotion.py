@@ -10,6 +10,7 @@ from ..analysis.statistics.label_fit import check_stored_labels
 from ..core.components.options import read_options
 from ..core.storage import RunDir, Storage, open_rows
 from ..core.storage.parts import find_distinct_rows
+from ..core.storage.selections import describe_pooled_selections
 from ..curves.joining.gaps import lacks_rows
 from ..curves.rows import CURVES
 from ..errors import UsageError
@@ -78,6 +79,9 @@ def _promote(config: ReevaluateConfig) -> None:
     )
     for warning in describe_unfinished_run(baseline):
         print(warning)
+    advice = "promote a directory with one selection to choose it"
+    for sentence in describe_pooled_selections(run, baseline.fingerprints.values(), advice):
+        print(f"warning: {sentence}")
     if baseline.images < MIN_IMAGES:
         print(
             f"warning: With fewer than {MIN_IMAGES} images, even a broken checkpoint is only "

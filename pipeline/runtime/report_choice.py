@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import asdict
 from typing import Any
 
-from ..core.storage import Storage
+from ..core.storage import RowKind, RunView, Storage, open_rows
 from ..core.storage.outdated import SCOPE_FOLDER
 from ..core.storage.scope import LAST_SCOPE_FILE
 from .config.job_schemas import AggregateConfig
@@ -36,7 +36,15 @@ def recall_choice(settings: Mapping[str, Any], typed_names: Collection[str]) -> 
     chooses = _select_changed_settings(settings) or set(typed_names) & set(_get_defaults())
     if chooses or not settings["display_names"]:
         return {}
-    run = Storage(settings["out"])
+    return _load_choice(Storage(settings["out"]))
+
+
+def open_reported_rows(out: str, kind: RowKind) -> RunView:
+    """Open the rows that the present report shows, or else the current ones."""
+    return open_rows(out, kind, _load_choice(Storage(out)).get("rows", "current"))
+
+
+def _load_choice(run: Storage) -> dict[str, Any]:
     record = run.read_optional_json(CHOICE_FILE, dict)
     return record["settings"] if record.get("last_command") == _hash_last_scope(run) else {}
 

@@ -9,8 +9,13 @@ import torch
 
 from pipeline.api import load_comparison
 from pipeline.core.storage.selections import Selection
+from pipeline.curves.rows import CURVES
+from pipeline.data.shards import Shards
+from pipeline.data.summary import state_images
+from pipeline.runtime.report_choice import open_reported_rows
 from tests.support import pets
 from tests.support.commands import run_job_inline
+from tests.support.files import write_tar
 
 RUN = (*pets.SETTINGS, "model.weights=pets.pth", "methods=[saliency]", "out=out")
 QUICK = ("out=out", "gallery=0")
@@ -48,12 +53,15 @@ def test_renaming_keeps_the_table_and_pooling_is_said(capsys):
     run_job_inline("aggregate", *QUICK, "display_names.saliency=Ours")
     assert read_numbers() == numbers and "Ours" in read_caption()
     assert "pooled" not in capsys.readouterr().out
+    assert open_reported_rows("out", CURVES).count_rows() == 4 * 2  # `figures` draws these.
 
     run_job_inline("aggregate", *QUICK, "display_names.saliency=Ours", "rows=current")
     pooling = "2 selections: a random sample (seed 1) of 4 images; the first 3 images; rows=last"
     assert pooling in capsys.readouterr().out and pooling in read_caption()
     with pytest.warns(UserWarning, match=re.escape(pooling)):
         load_comparison("out")
+    run_job_inline("reevaluate", "promote=true", "baseline=main", "out=out", "plugins=[tests]")
+    assert "warning: The images are pooled from 2 selections" in capsys.readouterr().out
 
 
 @pytest.mark.thorough
@@ -112,11 +120,13 @@ def test_skewed_images_are_said_at_the_start_and_in_the_caption(
     [
         (["dataset.limit=4"], "only train is selected; dataset.split chooses one"),
         (["dataset.split=val"], None),
+        (["dataset.keys=chosen.txt"], None),
         (["dataset.split=val", "dataset.per_class=1"], None),
         (["dataset.split=val", "dataset.limit=2", "dataset.seed=0"], None),
     ],
 )
 def test_only_an_open_choice_of_images_is_marked(words, assumption, capsys):
+    Path("chosen.txt").write_text("val/cat/000.png\nval/dog/001.png\n")
     evaluate("parted", *words)
     images = capsys.readouterr().out.partition("\nModel ")[0]
     assert re.findall(r"\[ASSUMED: (.*?)\]", images) == [assumption] * bool(assumption)
@@ -137,3 +147,16 @@ def test_only_an_open_choice_of_images_is_marked(words, assumption, capsys):
 )
 def test_a_selection_includes_another_only_if_that_is_certain(larger, smaller, is_included):
     assert Selection(**larger).includes(Selection(**smaller)) == is_included
+
+
+@pytest.mark.parametrize(
+    ("limit", "expected"),
+    [(None, "train and validation are pooled"), (2, "only train is selected")],
+)
+def test_the_splits_of_tars_are_known_from_their_names(limit, expected):
+    for split in ("train", "val"):
+        image = Path("pets/cat/000.png").read_bytes()
+        members = {"a.png": image, "a.cls": b"0", "b.png": image, "b.cls": b"1"}
+        write_tar(Path(f"{split}-000.tar"), members)
+    text, _ = state_images(Shards(name="pets", shards="*-000.tar", limit=limit))
+    assert f"[ASSUMED: {expected}" in text

@@ -10,6 +10,9 @@ from dataclasses import asdict, dataclass, fields, replace
 from functools import cached_property
 from typing import Any, NamedTuple, Self
 
+import pyarrow as pa
+import pyarrow.compute as pc
+
 from ..components.options import read_options
 from ..system.counts import format_count, join_words
 from ..system.retry import call_with_retries
@@ -162,14 +165,14 @@ class UsedSelections(NamedTuple):
                 caveats.append(f"the first in the data set, of {coverage.describe_classes()}")
         return caveats
 
-    def describe_pooling(self) -> list[str]:
+    def describe_pooling(self, advice: str = LAST_ROWS_ADVICE) -> list[str]:
         """Return a caveat for each data set whose images come from several selections."""
         if self.has_earlier_images:
-            return [f"pooled with those that an earlier command has selected; {LAST_ROWS_ADVICE}"]
+            return [f"pooled with those that an earlier command has selected; {advice}"]
         phrases: dict[str, list[str]] = {}
         for selection in self.coverages:
             phrases.setdefault(selection.name, []).append(selection.describe())
-        advice = "an out= for each separates them" if self.is_one_command else LAST_ROWS_ADVICE
+        advice = "an out= for each separates them" if self.is_one_command else advice
         return [
             f"pooled from {len(own)} selections: {'; '.join(own)}; {advice}"
             for own in phrases.values()
@@ -182,15 +185,20 @@ def format_caveats(caveats: Iterable[str]) -> list[str]:
     return [f"The images are {caveat}." for caveat in dict.fromkeys(caveats)]
 
 
-def describe_pooled_selections(run: RunDir) -> list[str]:
+def describe_pooled_selections(
+    run: RunDir, fingerprints: Collection[str] | None = None, advice: str = LAST_ROWS_ADVICE
+) -> list[str]:
     """Return a sentence for each data set whose visible rows come from several selections."""
+    wanted = set(run.index_stored_settings() if fingerprints is None else fingerprints)
 
     def list_images() -> Iterable[tuple[str, ...]]:
-        columns = run.read(["dataset", "shard", "key"]).columns
-        return zip(*(column.to_pylist() for column in columns), strict=True)
+        rows = run.read(["dataset", "shard", "key", "fingerprint"])
+        rows = rows.filter(pc.is_in(rows["fingerprint"], pa.array(wanted, pa.string())))
+        images = rows.group_by(["dataset", "shard", "key"]).aggregate([])
+        return zip(*(column.to_pylist() for column in images.columns), strict=True)
 
-    used = SelectionHistory(run).find_selections(run.index_stored_settings(), list_images)
-    return format_caveats(used.describe_pooling())
+    used = SelectionHistory(run).find_selections(wanted, list_images)
+    return format_caveats(used.describe_pooling(advice))
 
 
 def load_coverages(directory: Storage) -> dict[Selection, Coverage]:

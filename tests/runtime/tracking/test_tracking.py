@@ -231,6 +231,7 @@ def test_metrics_declare_their_direction_and_create_no_extra_panels(run, aggrega
     assert panels == {
         "results/table",
         "results/values",
+        "results/facts",
         "summary",
         "summary/images",
         *(f"Custom Chart Tables/curves/{c.name}/{c.quantity}_table" for c in study.charts),
