@@ -29,7 +29,7 @@ from .settings import (
     Device,
     Plugins,
 )
-from .sources import FIXED_SIZE, OUTPUT_KEY, assign_sources, describe_release
+from .sources import FIXED_SIZE_SOURCES, OUTPUT_KEY, assign_sources, describe_release
 from .tasks.segmenters import Segmenter
 from .tasks.torchvision_detectors import TorchvisionDetector
 from .weight_files.checkpoint_copies import CheckpointCopy
@@ -99,7 +99,7 @@ class TorchvisionModel(ArchitectureSettings):
         recorded = RecordedOptions.read(self.weights if is_classifier else None, self.name)
         known = recorded.list_sources(preprocessing["input_size"][0])
         if not is_classifier:
-            known = dict.fromkeys(("input_size", "crop_mode"), FIXED_SIZE)
+            known = FIXED_SIZE_SOURCES
         sources = assign_sources(source, self.preprocessing, known)
         model = prepare_model(
             module,

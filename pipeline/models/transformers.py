@@ -24,7 +24,7 @@ from .model import Model
 from .preprocessing import PREPROCESSING_KEYS
 from .recorded_options import RecordedOptions
 from .settings import Device, OutputKind, Plugins, advise_on_keys, check_model_settings
-from .sources import FIXED_SIZE, OUTPUT_KEY, assign_sources
+from .sources import FIXED_SIZE_SOURCES, OUTPUT_KEY, assign_sources
 from .tasks.transformers_tasks import CLASSIFICATION_TASK, LANGUAGE_TASK, Task, find_config_task
 from .transformers_utils import (
     IMAGE_PROCESSOR,
@@ -255,7 +255,7 @@ class TransformersModel:
             source = Source("assumed", "the image processor of the base model")
         known = recorded.list_sources(n_channels)
         if task is not CLASSIFICATION_TASK:
-            known = dict.fromkeys(("input_size", "crop_mode"), FIXED_SIZE)
+            known = FIXED_SIZE_SOURCES
         output = Source("assumed" if has_other_weights else "recorded", "the model's config.json")
         sources = assign_sources(source, self.preprocessing, known)
         return sources | {OUTPUT_KEY: GIVEN if self.output else output}
