@@ -28,8 +28,8 @@ ASSUMED_BYTES_PER_CORE = 2 * 2**30
 MAX_WORKERS_PER_GPU = 8
 MIN_IMAGES_PER_GPU_WORKER = 64
 """Fewer images would not fill a worker's batches."""
-MIN_HOST_S_PER_GPU_WORKER = 10.0
-"""Less work would not repay a worker's start."""
+MIN_HOST_S_FOR_SHARING = 20.0
+"""With less work for a GPU's host, sharing would not repay the restart of the first worker."""
 HOST_S_PER_IMAGE = 0.01
 HOST_S_PER_FORWARD = 1e-4
 """The time for decoding, and for searching and launching, as `benchmarks.gpu` finds them."""
@@ -81,7 +81,7 @@ class Workload:
         n_useful = min(
             math.ceil(HOST_HEADROOM * host_s / self.gpu_s) if self.gpu_s else math.inf,
             self.images / (n_gpus * MIN_IMAGES_PER_GPU_WORKER),
-            host_s / (n_gpus * MIN_HOST_S_PER_GPU_WORKER),
+            math.inf if host_s >= n_gpus * MIN_HOST_S_FOR_SHARING else 1,
         )
         n_wanted = max(int(n_useful), self.running_per_gpu)
         return min(n_wanted, self.count_fitting_workers(nodes, gpu_bytes))

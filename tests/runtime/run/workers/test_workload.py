@@ -79,7 +79,7 @@ def test_workers_share_a_gpu_within_its_cores_and_memory(node, workload, setting
 
 @pytest.mark.parametrize(
     ("gflops_per_pass", "n_images", "expected"),
-    [(35, 500, 1), (35, 50_000, 1), (8.2, 500, 2), (8.2, 50_000, 2), (1, 500, 3), (1, 50_000, 8)],
+    [(35, 500, 1), (35, 50_000, 1), (8.2, 500, 2), (8.2, 50_000, 2), (1, 500, 7), (1, 50_000, 8)],
 )
 def test_a_card_gets_more_workers_the_less_work_its_model_is(gflops_per_pass, n_images, expected):
     """These are ViT-B, ResNet-50 and a small transformer, with the default run's 660 passes."""
