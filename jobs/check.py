@@ -21,6 +21,7 @@ from typing import Any
 
 from pixel_quorum.core.components.limits import at_least, setting
 from pixel_quorum.core.components.options import read_options
+from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.job_schemas import RunConfig
 
@@ -56,9 +57,16 @@ def main(settings: dict[str, Any]) -> None:
     print(state_images(data)[0], flush=True)
     answer = build_from_settings(settings, "answer") if config.answer else None
     check_answer_fits_model(answer, model)
-    evaluation = prepare_run(settings)
-    whole_work = build(evaluation, model=model)
-    print(state_work(evaluation, whole_work).format_text(), end="\n\n", flush=True)
+    subworks, refusals = (), []
+    try:
+        evaluation = prepare_run(settings)
+        whole_work = build(evaluation, model=model)
+        print(state_work(evaluation, whole_work).format_text(), end="\n\n", flush=True)
+        subworks = whole_work.subworks
+    except UsageError as error:  # The model and the images can be checked all the same.
+        if config.metrics:
+            raise
+        refusals.append(f"A run would stop. {error}")
     # A run that reuses stored orders runs no method, so it needs only the masking of the curves.
     masking_keys = ("curve_masking",) if config.orders else ("masking", "curve_masking")
     distinct_maskings = dict.fromkeys(build_from_settings(settings, key) for key in masking_keys)
@@ -76,14 +84,14 @@ def main(settings: dict[str, Any]) -> None:
         answer=answer,
         target=config.target,
     )
-    for work in whole_work.subworks if config.metrics else ():
+    for work in subworks if config.metrics else ():
         assert work.metric_list is not None
         work.check_metric()
         gaps = work.metric_list.describe_gaps()
         report.warnings += [gap for gap in gaps if gap not in report.warnings]
     result = check_labels(settings, model, data)
     report.facts |= result.report.facts
-    report.warnings += result.report.warnings
+    report.warnings += [*refusals, *result.report.warnings]
     print(report.format_text(), flush=True)
     if result.stops and data.keys is None:
         raise result.build_error()

@@ -127,6 +127,15 @@ def test_a_sweep_states_what_changes_between_its_cells():
     ]
 
 
+@pytest.mark.thorough
+def test_borrowed_orders_and_missing_weights_are_stated(sound_output):
+    words = [*NETWORK[:2], STATED, "model.kwargs.grass=1", "orders=sound", "images=2"]
+    statement = find_statement(capture("check", "pets", *words, "methods=[saliency]"))
+    assert "with the orders of network@" in statement and "built with grass 1 [given]" in statement
+    assert re.search(r"untrained weights.* \[ASSUMED: [^\]]*model\.weights", statement)
+    assert "warning: A run would stop. orders=sound" in capture("check", "pets", *words)
+
+
 def test_a_run_of_only_pixel_curves_states_no_patches():
     words = [*DATA, *NETWORK, STATED, "methods=[saliency]", "judge=smdl_iclr", "out=pixels"]
     assert "patches" not in capture("evaluate", *words)

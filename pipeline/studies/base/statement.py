@@ -73,7 +73,7 @@ class Statement:
         steps = [*decoding, *self.select(*GEOMETRY_FACTS, *VALUE_FACTS)]
         lines = {
             "input": steps,
-            "explained": [*self.select("target", "methods"), *output],
+            "explained": [*self.select("target", "methods", "orders"), *output],
             "masking": self.select("players", "masking", "curve_masking", "metrics"),
         }
         headline = f"Model {self.model}".rstrip() + f": {_format_facts(network)}" * bool(network)
@@ -118,6 +118,9 @@ def state_results(results: Sequence[NamedResult], class_names: Sequence[str] = (
     text = describe_target(first.stored, class_names)
     facts["target"] = state_choice(target, text, "target", is_given=is_given)
     facts["methods"] = _state_methods(results)
+    if orders := first.stored.orders:
+        text = f"with the orders of {orders.get('model') or orders.get('run')}"
+        facts["orders"] = state_choice(orders.get("run"), text, "orders")
     maskings = [str(x.names["masking"]) for x in results]
     facts |= state_masking([x.names["players"] for x in results if x.has_players], maskings)
     with_curves = (x for x in results if x.description.stored.metric_traits.get("has_curve", True))
@@ -187,7 +190,7 @@ def _state_network(description: ResultDescription, name: str) -> dict[str, Fact]
         weights = ""  # Its file holds them.
     is_given = weights is not None and weights not in RELEASED_WEIGHTS
     if weights is None:
-        text = "no file of weights, so it has those that its code creates"
+        text = "untrained weights, unless its code loads any"
     elif weights == "random":
         text = "random weights, without any training"
     elif not is_given:
@@ -195,6 +198,8 @@ def _state_network(description: ResultDescription, name: str) -> dict[str, Fact]
     else:
         text = f"the weights {weights}" if weights else "its own weights"
     facts = {"weights": state_choice(stored.weights_hash, text, "model.weights", is_given=is_given)}
+    if weights is None:
+        facts["weights"] = replace(facts["weights"], origin="the lack of a file")
     if arguments := {**stored.recorded_kwargs, **(stored.model.get("kwargs") or {})}:
         text = ", ".join(f"{key} {value}" for key, value in arguments.items())
         fact = state_choice(arguments, f"built with {text}", "model.kwargs")
