@@ -10,6 +10,7 @@ Modules:
     summary: The result of aggregating the rows of one study.
     description: What the rows of one fingerprint have measured.
     differences: Decides whether two results are the same, and names the fields that differ.
+    statement: The facts on which a result of the main job rests, each with its source.
     titles: Short, distinct titles for the methods of a run.
 
 Importing this package does not import PyTorch. Importing `work` does.
