@@ -16,6 +16,11 @@ UNLISTED_DATASET_SETTINGS = (
     *("_target_", "cache_gb", "allow_pipe", *PATH_SETTINGS),  # These only say where the files are.
 )
 UNLISTED_OPTIONS = ("plugins", "display_names", "cells")
+AUTOMATIC_CHOICES = {
+    "cam_layer": "the last feature map or block",
+    "identity": "by a usual column if any",
+}
+"""What null means for the settings in which it makes a choice that no sentence states."""
 CLASS_KEYS = ("_target_", "class")
 HASH_LENGTH = 12
 
@@ -80,7 +85,7 @@ def _read_component(component: StoredComponent) -> dict[str, Any]:
 
 def _format_settings(settings: Mapping[str, Any]) -> str:
     """Write settings as in "steps 25, masking Blur (sigma 5)", without those that are not set."""
-    texts = ((name, _format_value(value)) for name, value in settings.items())
+    texts = ((x, _format_value(value) or AUTOMATIC_CHOICES.get(x)) for x, value in settings.items())
     return ", ".join(f"{name} {text}" for name, text in texts if text)
 
 
