@@ -11,9 +11,9 @@ from ..models import ImagePreprocessor
 from ..models.loading import unwrap_module
 from ..models.own_preprocessing import DEFAULT_PREPROCESSING, remove_imagenet_crop
 from ..models.settings import advise_on_keys, check_model_settings
-from ..models.sources import describe_release
+from ..models.sources import IMAGE_PROCESSOR, describe_release
 from ..models.timm import read_preprocessing
-from ..models.transformers_utils import IMAGE_PROCESSOR, NO_PROCESSOR, is_transformers_model
+from ..models.transformers_utils import NO_PROCESSOR, is_transformers_model
 from .caller_warnings import warn_caller
 from .data_configs import DataConfig, are_equal_values, infer_data_config
 from .dataset_objects import StoredDataset

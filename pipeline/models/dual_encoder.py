@@ -16,8 +16,7 @@ from .loading import hash_weights, prepare_model, run_trial_forward
 from .model import Model
 from .prototypes import Prototypes, read_prototype_names, read_prototypes
 from .settings import Device, OutputKind, Plugins, check_model_settings
-from .sources import OUTPUT_KEY, assign_sources
-from .transformers_utils import IMAGE_PROCESSOR
+from .sources import IMAGE_PROCESSOR, OUTPUT_KEY, assign_sources
 
 
 @dataclass(frozen=True, kw_only=True)

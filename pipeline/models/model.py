@@ -24,7 +24,7 @@ from .merged_layers import ORIGINAL_LAYERS, MergedNetwork, trace_output_use
 from .preprocessing import ImagePreprocessor
 from .questions import QuestionNetwork
 from .settings import OutputKind
-from .sources import MODEL_OBJECT, OUTPUT_KEY, describe_output
+from .sources import MODEL_OBJECT, OUTPUT_KEY, describe_output, mention_crop_rounding
 from .tokens import TRIAL_LOCK, PlainTransformer, find_plain_transformer
 
 
@@ -142,7 +142,9 @@ class Model:
 
         The names are those of `INPUT_FACTS` and, for a classifier, `OUTPUT_FACTS`.
         """
-        facts = describe_input(self.preprocessing, self.sources, MODEL_OBJECT)
+        facts = mention_crop_rounding(
+            describe_input(self.preprocessing, self.sources, MODEL_OBJECT)
+        )
         if isinstance(self.module, QuestionNetwork):
             return facts
         source = self.sources.get(OUTPUT_KEY)

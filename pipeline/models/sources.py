@@ -1,6 +1,7 @@
 """Record where a model's preprocessing comes from, and describe how its outputs are read."""
 
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 
 import torch
 from torch import Tensor, nn
@@ -16,6 +17,7 @@ Sources = Mapping[str, Source]
 
 OUTPUT_KEY = "output"
 CHECKPOINT = Source("recorded", "the checkpoint")
+IMAGE_PROCESSOR = Source("recorded", "the model's image processor")
 FIXED_SIZE_SOURCES: Sources = dict.fromkeys(
     ("input_size", "crop_mode"), Source("assumed", "the need for images of one size")
 )
@@ -44,6 +46,14 @@ def assign_sources(
     """Return the source of each key. The keys that are `given` override those that are `known`."""
     sources = dict.fromkeys(PREPROCESSING_KEYS, default)
     return sources | dict(known or {}) | dict.fromkeys(given, GIVEN)
+
+
+def mention_crop_rounding(facts: dict[str, Fact]) -> dict[str, Fact]:
+    """Say that a crop can differ from that of transformers, which rounds an odd margin down."""
+    crop = facts.get("crop")
+    if not (crop and crop.origin == IMAGE_PROCESSOR.origin and crop.text.startswith("centre")):
+        return facts
+    return facts | {"crop": replace(crop, text=f"{crop.text} (within a pixel of the processor's)")}
 
 
 def describe_output(

@@ -10,9 +10,9 @@ from torch import Tensor, nn
 from ..core.system.error_messages import translate_errors
 from ..errors import UsageError
 from .image_processors import translate_processor
+from .sources import IMAGE_PROCESSOR
 from .text_encoders import EncoderPair, TextEncoder, build_transformers_text_encoder
 from .transformers_utils import (
-    IMAGE_PROCESSOR,
     describe_architecture,
     enable_position_interpolation,
     load_pretrained,

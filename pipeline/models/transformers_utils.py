@@ -27,7 +27,6 @@ OUTPUT_KIND_BY_PROBLEM_TYPE: dict[str | None, OutputKind] = {
     "multi_label_classification": "sigmoid",
     "regression": "scalar",
 }
-IMAGE_PROCESSOR = Source("recorded", "the model's image processor")
 NO_PROCESSOR = Source("assumed", "the defaults for a model without an image processor")
 CONVERSION_VARIABLE = "DISABLE_SAFETENSORS_CONVERSION"
 """Without it, the library asks a bot on the hub to add safetensors to a repository without them."""

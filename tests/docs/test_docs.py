@@ -258,5 +258,5 @@ def test_the_citation_file_has_authors_and_the_licence():
 
 def test_the_changelog_and_the_citation_have_the_version_of_the_package():
     version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
-    headings = re.findall(r"^## (.*)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    headings = re.findall(r"^## (\d.*)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
     assert headings[0] == version == yaml.safe_load((ROOT / "CITATION.cff").read_text())["version"]

@@ -402,6 +402,11 @@ def test_an_assumed_fact_names_only_the_settings_that_are_missing():
     assert facts["crop"].text == "centre crop of 32 x 32"
 
 
+def test_the_crop_of_an_image_processor_is_stated_with_its_rounding():
+    crop = transformers_clip().model.facts["crop"]
+    assert crop.text.endswith("(within a pixel of the processor's)")
+
+
 def test_a_transform_that_no_setting_reproduces_is_named_instead_of_its_steps():
     transform = build_plain_transform(transforms.CenterCrop(100), transforms.Resize(32))
     facts = load_from_python(build_network(), transform=transform).facts
