@@ -21,6 +21,7 @@ from ...inference.masking.zero import Zero
 from ...inference.players import downsample_heatmap, encode_heatmap
 from ...inference.players.view import Donor
 from ..methods import Attribution
+from .importance import scale_heatmap
 from .localisation import compute_energy, compute_top_share
 from .measures import UNIT_RANGE, BaseMetric, Measure, Measures
 from .protocol import MetricTask
@@ -105,13 +106,14 @@ class Mosaic(BaseMetric, place="judge"):
             value = compute_energy(heatmap_HW, inside_HW)
         else:
             value = compute_top_share(heatmap_HW, inside_HW, self.top)
+        picture_hw = downsample_heatmap(scale_heatmap(heatmap_HW), PICTURE_CELLS_PER_SIDE)
         return {
             "measure": self.measure,
             "value": value,
             "mosaic_cell": cell,
             "mosaic_shards": [partner.shard for partner in partners],
             "mosaic_keys": [partner.key for partner in partners],
-            "mosaic_heat": encode_heatmap(downsample_heatmap(heatmap_HW, PICTURE_CELLS_PER_SIDE)),
+            "mosaic_heat": encode_heatmap(picture_hw),
         }
 
     def _choose_layout(self, game: Game, donors: Sequence[Donor]) -> Generator[Query, Any, _Layout]:
