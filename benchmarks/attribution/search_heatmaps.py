@@ -17,8 +17,8 @@ from pixel_quorum.jobs import run
 
 MODELS = {"mobilenetv3_small_100": "zero", "vit_tiny_patch16_224": "token_drop"}
 SETTINGS = (
-    "methods=[moxi_fast,gradcam,controls]",
-    "metrics=[pointing,energy,average_drop,sparseness]",
+    "methods=[moxi_fast,gradcam,random_0,narrow_center,pixel_noise,almost_flat]",
+    "metrics=[pointing,energy,average_drop]",
 )
 EXPONENTS = (1, 2, 3, 4, 5)
 
