@@ -5,6 +5,7 @@ import re
 import numpy as np
 import pytest
 
+from pipeline.attribution.metrics.regions import Regions
 from pipeline.curves.study import summarize_curves
 from pipeline.runtime.sweep import CellRecord
 from pipeline.runtime.sweep.comparison import build_sweep_table, match_scores_to_cells
@@ -61,6 +62,8 @@ def read_winners(summary):
 
 def test_a_copy_that_differs_by_rounding_is_no_better_than_its_method(tmp_path):
     original, copy = make_parts({"original": (0.5, 0.7), "copy": (0.5, 0.7)})
+    for _, provenance in (original, copy):
+        provenance["config"]["judge"] = {"_target_": Regions.component_id, "pooling": "rank"}
     for row, copied in zip(original[0], copy[0], strict=True):
         copied["auc_probability"] = row["auc_probability"] + 1e-7 * (row["key"] == "00")
     records = summarize(tmp_path, [original, copy]).tables["results"].records

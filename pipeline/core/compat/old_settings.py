@@ -86,7 +86,12 @@ studies and W&B runs. A class must therefore keep one spelling, wherever its sou
 _CURVE_RANGE = {"end": 1, "curves": "both"}
 _MASK_VALUES = {"object_values": None, "ignored_values": None}
 _LATER_METRIC_DEFAULTS: Mapping[str, Mapping[str, Any]] = {
-    "regions.Regions": {**_CURVE_RANGE, "insertion_masking": None, "deletion_masking": None},
+    "regions.Regions": {
+        **_CURVE_RANGE,
+        "insertion_masking": None,
+        "deletion_masking": None,
+        "pooling": "mean",
+    },
     "pixel_steps.PixelSteps": {
         **_CURVE_RANGE,
         **{"first": "most", "read": "probability", "area": "trapezoid"},
@@ -94,7 +99,7 @@ _LATER_METRIC_DEFAULTS: Mapping[str, Mapping[str, Any]] = {
     },
     "confidence.Confidence": {"masking": None},
     "masks.Masks": {**_MASK_VALUES, "pooled": False},
-    "function.FunctionMetric": _MASK_VALUES,
+    "function.FunctionMetric": {**_MASK_VALUES, "heatmap_scale": None},
 }
 LATER_DEFAULTS: Mapping[str, Sequence[Any]] = {
     "checks": [[]],
@@ -133,6 +138,9 @@ LATER_DEFAULTS: Mapping[str, Sequence[Any]] = {
     "findings.phrases": [{}],
     "label_check": ["stop", "warn", "skip"],  # The check changes no row.
     "pipeline.data.shards.Shards.labels": [None],
+    "pipeline.methods.shapley.ShapleyExact.read": ["log_odds"],
+    "pipeline.methods.shapley.ShapleyMoxi.read": ["log_odds"],
+    "pipeline.methods.shapley.ShapleyPermutation.read": ["log_odds"],
     "require": [{}],
     "rows": ["current"],
     "threshold": [None],

@@ -170,6 +170,7 @@ def read_part_summary(run: RunDir, path: str) -> PartSummary:
     with parts.open_part(run.fs, path) as parquet:
         schema = parquet.schema_arrow
         footer = parquet.metadata
+        parts.check_metadata(schema.metadata[METADATA_KEY])
     if run.kind.detect_legacy_format(schema) is not None:
         schema = run.read_part(path, []).schema  # This schema has the migrated provenance.
     row_groups = [footer.row_group(i) for i in range(footer.num_row_groups)]

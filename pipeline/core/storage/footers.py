@@ -32,7 +32,7 @@ def split_footer(footer: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 def list_fingerprints(provenance: Mapping[str, Any]) -> set[str]:
     """Return the fingerprints of the rows that a provenance describes."""
-    return set(provenance.get("fingerprints", {}).values())
+    return set((provenance.get("fingerprints") or {}).values())
 
 
 def find_owners(provenances: Sequence[Mapping[str, Any]]) -> dict[str, str]:
@@ -41,7 +41,7 @@ def find_owners(provenances: Sequence[Mapping[str, Any]]) -> dict[str, str]:
     for provenance in provenances:
         config = provenance.get("config")
         methods = (isinstance(config, Mapping) and config.get("methods")) or {}
-        for name, fingerprint in provenance.get("fingerprints", {}).items():
+        for name, fingerprint in (provenance.get("fingerprints") or {}).items():
             owners[fingerprint] = name if names_user_code(methods.get(name)) else ""
     return owners
 

@@ -52,9 +52,11 @@ class GroupLabels(NamedTuple):
 GROUP_HEADINGS = {**LABEL_HEADINGS, "question": "with"}
 """The labels that can name a comparison group, with the words that precede their values."""
 
-ROUNDING_TOLERANCE = 1e-6
-"""Means whose relative difference is smaller count as equal. The model rounds one input differently
-in different batches, which must not make a copy of a method better than the method."""
+ROUNDING_TOLERANCE = 1e-12
+"""Means whose relative difference is smaller count as equal."""
+RANK_POOLING_TOLERANCE = 1e-6
+"""The same for a metric that pools ranks. It gives a method and its copy the same orders, so the
+model's rounding in different batches must not make one of them better."""
 
 _KeysByMethod = dict[tuple[str, ...], list[int]]
 """Indices into `ScoredRows.keys`, by the fingerprints of a method. There is one for each seed."""
@@ -160,6 +162,7 @@ class ComparisonGroup:
             method with one seed.
         sign: +1 if higher values are better, and -1 if lower values are better.
         value_range: The lowest and the highest possible value.
+        rounding_tolerance: The relative difference below which two means are equal.
     """
 
     labels: GroupLabels
@@ -172,6 +175,7 @@ class ComparisonGroup:
     seeds_sd: Sequence[float]
     sign: int
     value_range: Range = UNBOUNDED
+    rounding_tolerance: float = ROUNDING_TOLERANCE
 
     @cached_property
     def complete_n(self) -> np.ndarray:
@@ -196,7 +200,7 @@ class ComparisonGroup:
 
     def compare_means(self, first: float, second: float) -> int:
         """Return +1 if the first mean is better, 0 if they are equal, and otherwise -1."""
-        if math.isclose(first, second, rel_tol=ROUNDING_TOLERANCE):
+        if math.isclose(first, second, rel_tol=self.rounding_tolerance):
             return 0
         return 1 if self.sign * (first - second) > 0 else -1
 
@@ -272,6 +276,8 @@ def _build_group(
         own_rows = scored_rows.select_ok_rows(key_indices)
         means.append(scored_rows.value_N[own_rows].mean() if len(own_rows) else math.nan)
         seeds_sd.append(_compute_seed_deviation(values_by_seed))
+    metric = scored_rows.settings[scored_rows.keys[all_key_indices[0]]["fingerprint"]].metric
+    pools_ranks = metric.settings.get("pooling") == "rank"
     return ComparisonGroup(
         labels=labels,
         members=_make_labels_unique(members),
@@ -283,6 +289,7 @@ def _build_group(
         seeds_sd=seeds_sd,
         sign=get_direction_sign(labels.measure, labels.objective, directions, scored_rows.quantity),
         value_range=scored_rows.get_value_range(all_key_indices[0], scored_rows.quantity),
+        rounding_tolerance=RANK_POOLING_TOLERANCE if pools_ranks else ROUNDING_TOLERANCE,
     )
 
 

@@ -78,7 +78,8 @@ def test_a_function_is_named_for_its_blocks_and_for_its_nan(tmp_path, capfd):
     plain_curves.compare(network, photos, tmp_path / "run", "max_failed=1", **arguments)
     output = "".join(capfd.readouterr())
     assert output.count("coarse cells of scale_empty_map count as blocks") == 1
-    assert "function scale_empty_map holds NaN" in output and "weights" not in output
+    assert "function scale_empty_map holds NaN" in output
+    assert "weights" not in output.replace("its own weights [given]", "")
 
 
 @pytest.mark.thorough

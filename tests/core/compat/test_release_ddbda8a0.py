@@ -17,6 +17,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import pixel_quorum
+from pipeline.core.compat.old_settings import omit_later_defaults
 from pipeline.core.storage.footers import split_footer
 from pipeline.curves.explainer import Explainer
 from tests.support import pets
@@ -77,8 +78,9 @@ def read_metadata(out, entry_names):
     footers = [json.loads(schema.metadata[b"pixel_quorum"]) for schema in schemas]
     entries = [deepcopy(entry) for footer in footers for entry in split_footer(footer)]
     for entry in entries:
+        entry["config"] = omit_later_defaults(entry["config"])
         del entry["config"]["out"]
-        del entry["config"]["engine"]["ranking"]  # It is chosen for the processor.
+        entry["config"]["engine"].pop("ranking", None)  # It is chosen for the processor.
         entry["metric_traits"] = {name: entry["metric_traits"][name] for name in RELEASED_TRAITS}
     # A user's method now has files of its own.
     return [

@@ -99,7 +99,7 @@ def test_the_extras_that_messages_name_exist_and_bring_their_package():
 @pytest.mark.parametrize(
     ("package", "pattern", "module"),
     [
-        ("ray", r"\bray(\.| import )_[a-z]|\bray\.util\.client", "run/ray_internals.py"),
+        ("ray", r"\bray(\.| import )_[a-z]|\bray\.util\.client", "run/workers/ray_internals.py"),
         ("wandb", r"\bwandb(\.| import )(sdk|proto|_[a-z])", "tracking/wandb_internals.py"),
     ],
 )
