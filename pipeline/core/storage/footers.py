@@ -32,7 +32,7 @@ def split_footer(footer: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 def list_fingerprints(provenance: Mapping[str, Any]) -> set[str]:
     """Return the fingerprints of the rows that a provenance describes."""
-    return set((provenance.get("fingerprints") or {}).values())
+    return set(_get_fingerprints(provenance).values())
 
 
 def find_owners(provenances: Sequence[Mapping[str, Any]]) -> dict[str, str]:
@@ -41,7 +41,7 @@ def find_owners(provenances: Sequence[Mapping[str, Any]]) -> dict[str, str]:
     for provenance in provenances:
         config = provenance.get("config")
         methods = (isinstance(config, Mapping) and config.get("methods")) or {}
-        for name, fingerprint in (provenance.get("fingerprints") or {}).items():
+        for name, fingerprint in _get_fingerprints(provenance).items():
             owners[fingerprint] = name if names_user_code(methods.get(name)) else ""
     return owners
 
@@ -52,6 +52,13 @@ def select_provenances(
     """Keep the provenances that list any of the fingerprints, or all if none of them does."""
     listing = [x for x in provenances if not list_fingerprints(x).isdisjoint(fingerprints)]
     return listing or provenances
+
+
+def _get_fingerprints(provenance: Mapping[str, Any]) -> dict[str, str]:
+    """Return the fingerprint of each method. A damaged entry lists none."""
+    listed = provenance.get("fingerprints")
+    entries = listed.items() if isinstance(listed, Mapping) else ()
+    return {name: fingerprint for name, fingerprint in entries if isinstance(fingerprint, str)}
 
 
 def _omit_shared_entries(provenance: Mapping[str, Any], first: Mapping[str, Any]) -> dict[str, Any]:
