@@ -92,9 +92,10 @@ def main(settings: dict[str, Any]) -> None:
     notes = pairs.format_notes((f"out={run.out}", f"against={against_run.out}"))
     outdated_notes = [run.describe_outdated_rows(), against_run.describe_outdated_rows()]
     pooled_notes = [*describe_pooled_selections(run), *describe_pooled_selections(against_run)]
-    notes = [*notes, *filter(None, dict.fromkeys([*outdated_notes, *pooled_notes]))]
+    magnitudes_note = agreement.list_marked_differences(pairs, drift)
+    notes += filter(None, dict.fromkeys([*outdated_notes, *pooled_notes, magnitudes_note]))
 
-    agreement.save_comparison(run, drift, agreements)
+    agreement.save_comparison(run, drift, agreements, magnitudes_note)
     section = build_comparison_section(
         (run, against_run),
         drift,

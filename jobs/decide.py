@@ -62,6 +62,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.analysis.statistics.directions import read_metric_directions
     from pixel_quorum.core.storage import open_rows
     from pixel_quorum.core.storage.selections import describe_pooled_selections
+    from pixel_quorum.curves.analysis.magnitudes import read_magnitudes_note
     from pixel_quorum.curves.rows import CURVES
 
     config = read_options(DecideConfig, settings)
@@ -78,7 +79,9 @@ def main(settings: dict[str, Any]) -> None:
     decision = results.decide(shuffle_images(images, config.seed))
     comparison = f"{question.method} against {question.against}, {question.objective}"
     print(f"{comparison}: {decision.format_text()}")
-    for note in filter(None, [run.describe_outdated_rows(), *describe_pooled_selections(run)]):
+    columns = [(question.quantity, *entry) for entry in results.fingerprints.items()]
+    notes = [run.describe_outdated_rows(), *describe_pooled_selections(run)]
+    for note in filter(None, [*notes, read_magnitudes_note([run], columns)]):
         print(note)
     n_failed = results.count_failed(images)
     record = dict(build_decision_record(question, config.seed, n_failed, decision))

@@ -92,6 +92,8 @@ def main(settings: dict[str, Any]) -> None:
     if note := describe_estimates(curves):
         print(note)
     try:
+        if note := list_marked_curves(config, curves):
+            print(note)
         save(draw_grids(config, styles))
     except UsageError as error:  # Unlike the curves, the grids need the run's plugins.
         if config.keys:
@@ -121,6 +123,26 @@ def load_curves(run: "Storage", plugins: list[str]) -> "list[MeanCurve]":
         table = build_curves_table(aggregate_curves(rows, AggregationOptions(plugins=plugins)))
         points = table.filter(pc.is_in(table["fingerprint"], points["fingerprint"].unique()))
     return paper.parse_mean_curves(points)
+
+
+def list_marked_curves(config: FiguresConfig, curves: "list[MeanCurve]") -> str:
+    """Build the note on the drawn curves that sharpening a heatmap can change, if there are any."""
+    from pixel_quorum.analysis.report import paper
+    from pixel_quorum.core.storage.parts import find_distinct_rows
+    from pixel_quorum.curves.analysis.magnitudes import read_magnitudes_note
+    from pixel_quorum.curves.rows import CURVES
+    from pixel_quorum.runtime.report_choice import open_reported_rows
+
+    run, titles = open_reported_rows(config.out, CURVES), {curve.name.title for curve in curves}
+    groups, _ = find_distinct_rows(
+        paper.read_points(run), ["title", "judge", "method", "fingerprint"]
+    )
+    columns = [
+        (f"the curves of {judge}" if judge else "the curves", method, fingerprint)
+        for title, judge, method, fingerprint in groups
+        if title in titles
+    ]
+    return read_magnitudes_note([run], columns, config.plugins)
 
 
 def draw_grids(config: FiguresConfig, styles: "MethodStyles") -> "Iterator[tuple[str, Figure]]":

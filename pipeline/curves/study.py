@@ -55,7 +55,12 @@ from .report.pairs import (
 )
 from .report.protocol import describe_protocol
 from .report.section import build_section
-from .report.tables import build_all_tables, format_terminal_text, list_leading_tables
+from .report.tables import (
+    build_all_tables,
+    format_terminal_text,
+    list_leading_tables,
+    list_marked_curves,
+)
 from .report.terminal import format_main_result, format_main_tables, list_image_warnings
 from .report.views import ResultViews, build_views
 from .rows import CURVES
@@ -142,6 +147,7 @@ def _collect_texts(views: ResultViews) -> dict[str, str]:
     texts["curves/estimates"] = describe_estimates(
         [curve for group in aggregate.groups for curve in _list_main_curves(group)]
     )
+    texts["curves/magnitudes"] = list_marked_curves(aggregate)
     texts |= {f"{name}/verdict": " ".join(view.paragraphs) for name, view in views.sweeps.items()}
     for name, table in views.metric_tables.items():
         texts[f"{name}/protocol"] = describe_protocol(aggregate, table.grid)

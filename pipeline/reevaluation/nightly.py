@@ -23,9 +23,11 @@ from ..core.compat.block_rows import check_baseline_rows
 from ..core.storage import RowKind, RowScope, RunDir, Storage
 from ..core.system.counts import format_count
 from ..core.system.credentials import redact_secrets
+from ..curves.analysis.magnitudes import build_magnitudes_note
 from ..curves.analysis.row_settings import read_row_settings
 from ..curves.comparison.agreement import (
     build_agreement_table,
+    list_marked_differences,
     save_comparison,
     summarize_agreement,
 )
@@ -47,6 +49,7 @@ from .image_groups import (
     read_inherited_groups,
     save_image_groups,
 )
+from .magnitudes import iter_magnitude_columns
 from .predictions import COLUMNS, Predictions, pair_predictions
 from .quantities import MetricRules, collect_quantities
 from .report import Explanations, build_verdict_section, select_changed_images, write_page
@@ -175,11 +178,15 @@ def compare_with_baseline(
     n_shown = max(MAX_LISTED_IMAGES, options.gallery)
     most_changed = select_changed_images(drift, quantities, verdicts, n_shown)
     notes = [*(night.notes if night else ()), *pairs.format_notes(RUN_NAMES), *box_notes]
+    styles = MethodStyles.load(Storage(baseline.run), ())
+    marked = list(iter_magnitude_columns(quantities, rules.settings))
     result = NightlyResult(
         baseline=baseline,
         checkpoint=checkpoint,
         verdicts=verdicts,
-        styles=MethodStyles.load(Storage(baseline.run), ()),
+        styles=styles,
+        marked_measures={measure for measure, _ in marked},
+        magnitudes_note=build_magnitudes_note(styles, marked),
         images=len(images),
         strict=options.strict,
         changed=["/".join(image) for image, _ in most_changed[:MAX_LISTED_IMAGES]],
@@ -196,7 +203,7 @@ def compare_with_baseline(
     inputs["tolerances"] = [[x.tolerance, x.has_margin, x.doubt] for x in quantities]
     history, is_new = _record_result(options, result, inputs, check.quantities)
     agreements = summarize_agreement(drift, confidence=options.rule.confidence)
-    save_comparison(run, drift, agreements)
+    save_comparison(run, drift, agreements, list_marked_differences(pairs, drift))
     result.save(run)
     shown = most_changed[: options.gallery]
     explanations = Explanations(

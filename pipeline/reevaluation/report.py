@@ -15,6 +15,7 @@ from ..analysis.report.metric_tables import render_metric_comparison
 from ..analysis.report.tables import Table
 from ..analysis.report.templates import render_template
 from ..core.storage import Storage
+from ..curves.analysis.magnitudes import MAGNITUDES_MARK
 from ..curves.comparison.drift import DisplayedDrift, DriftedImage, find_most_drifted_images
 from ..curves.report.image_figure import Panel, build_panels
 from .causes import MIN_REPORTED_CHANGE, format_value, sort_by_severity
@@ -95,7 +96,12 @@ def build_verdict_section(
         summary=result.summarize(),
         changes=result.changes[1:],
         notes=result.format_notes(),
-        arrows={x.measure: ARROWS[x.sign] for x in sort_by_severity(result.verdicts) if x.method},
+        suffixes={
+            x.measure: ARROWS[x.sign] + MAGNITUDES_MARK * (x.measure in result.marked_measures)
+            for x in sort_by_severity(result.verdicts)
+            if x.method
+        },
+        magnitudes_note=result.magnitudes_note,
         methods=_tabulate_methods(result),
         quantities=result.build_table(),
         metrics=render_metric_comparison(result.metrics) if result.metrics else "",

@@ -2,8 +2,8 @@
 
 import json
 import math
-from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, NamedTuple
 from xml.etree import ElementTree
 
@@ -63,6 +63,8 @@ class NightlyResult:
         changes: Sentences on the accuracy before and now.
         metrics: The rows of the verdict's table of metrics, for the `baseline` and `now`.
         styles: The display names of the methods.
+        marked_measures: The measures of the verdicts that read a heatmap's magnitudes.
+        magnitudes_note: The note that lists and explains them.
     """
 
     baseline: Baseline
@@ -75,6 +77,8 @@ class NightlyResult:
     changes: Sequence[str] = ()
     metrics: Mapping[str, Sequence[MetricRecord]] = field(default_factory=dict)
     styles: MethodStyles = field(default_factory=MethodStyles)
+    marked_measures: Collection[str] = ()
+    magnitudes_note: str = ""
 
     @property
     def verdict(self) -> CheckOutcome:
@@ -140,6 +144,7 @@ class NightlyResult:
             notes.sort(key=lambda note: not note.startswith("warning"))
             if len(notes) > MAX_PRINTED_NOTES:
                 notes[MAX_PRINTED_NOTES - 1 :] = ["verdict.md and the report have further notes."]
+            notes += filter(None, [self.magnitudes_note])
             return "\n".join([*notes, "", *self.format_summary()])
         table = self.build_table().to_text()
         if self.metrics:
@@ -236,7 +241,7 @@ class NightlyResult:
             [f"- {escape_markdown(line)}" for line in lines]
             for lines in ([*accuracy, *causes, *remarks], [*self.changes[1:], *self.format_notes()])
         )
-        table = self.build_table().to_markdown()
+        table = replace(self.build_table(), note=self.magnitudes_note).to_markdown()
         return "\n".join([f"# {escape_markdown(headline)}", "", *first, "", table, *last, ""])
 
     def to_junit(self) -> bytes:

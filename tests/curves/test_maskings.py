@@ -52,7 +52,7 @@ def summarize(tmp_path, qualities, n_images=30):
 def test_a_search_that_wins_only_under_its_own_masking_is_not_ranked_first(tmp_path):
     summary = summarize(tmp_path, QUALITIES)
     table = summary.tables["maskings"]
-    assert table.heads[:5] == ["method", "blur", "fog", "zero", "unseen ↑"]
+    assert table.heads[:5] == ["method", "blur‡", "fog‡", "zero‡", "unseen ↑‡"]
     assert [row[:5] for row in table.rows] == [
         ["cam", "0.700", "0.700", "0.650", "0.700"],
         ["search", "0.600", "0.700", "0.950*", "0.650"],

@@ -112,6 +112,7 @@ class Table:
         ruled_rows: The rows above which LaTeX draws a rule.
         subject: A sentence on the model and the data, with which Markdown and LaTeX begin the
             caption.
+        note: A remark below the table in its text and Markdown files, and in LaTeX's caption.
     """
 
     heads: Sequence[str]
@@ -124,6 +125,7 @@ class Table:
     is_wide: bool = False
     ruled_rows: Collection[int] = ()
     subject: str = ""
+    note: str = ""
 
     def to_text(self) -> str:
         """Return the title and the aligned columns, for the terminal."""
@@ -144,14 +146,16 @@ class Table:
             " | ".join(cells).replace("\n", " ") for cells in [heads, ["---"] * len(heads), *marked]
         ]
         body = "".join(f"| {line} |\n" for line in lines)
+        body += f"\n{escape_markdown(self.note)}\n" if self.note else ""
         return f"**{escape_markdown(self.title)}**\n\n{body}" if self.title else body
 
     def to_latex(self) -> str:
         """Return a LaTeX `table` environment, which needs the booktabs package."""
         alignment = "l" + "c" * (len(self.heads) - 1)
-        caption = (
-            [rf"\caption{{{_escape_latex(' '.join(self.title.split()))}}}"] if self.title else []
-        )
+        text = self.title
+        if self.note:
+            text = f"{text.removesuffix('.')}. {self.note}" if text else self.note
+        caption = [rf"\caption{{{_escape_latex(' '.join(text.split()))}}}"] if text else []
         environment = "table*" if self.is_wide else "table"
         rows = self._mark_up_rows(_escape_latex, r"\textbf{{{}}}", r"\underline{{{}}}")
         lines = [
@@ -179,7 +183,7 @@ class Table:
         paper = self.for_paper or self
         paper = replace(paper, title=f"{self.subject} {paper.title}".strip())
         return {
-            "txt": f"{self.to_text()}\n",
+            "txt": "\n\n".join(filter(None, [self.to_text(), self.note])) + "\n",
             "csv": self.to_csv(),
             "md": paper.to_markdown(),
             "tex": paper.to_latex(),

@@ -19,5 +19,6 @@ Modules:
     sufficiency: States how many players are enough for the model's decision.
     cells: Arranges a sweep as methods by cells, and tests whether their ranking holds.
     model_differences: Compares the models of a sweep on the images that they predict alike.
+    magnitudes: Marks the columns that sharpening a heatmap can win.
     paper_tables: Puts published numbers beside our results.
 """

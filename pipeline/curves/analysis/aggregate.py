@@ -220,7 +220,7 @@ def aggregate_curves(
         subject=Subject.from_rows(scored_rows, scored_rows.names, options.subset),
         subjects=_describe_measures(scored_rows, options.subset),
         stored_rows=scored_rows.stored_rows,
-        paper_tables=build_paper_tables(groups, commands),
+        paper_tables=build_paper_tables(groups, commands, table.styles),
         pools=pools,
         comparisons=comparisons,
         verdicts=find_best_methods(comparison_groups, comparisons, weak, confidence),

@@ -6,7 +6,7 @@ of an image is the mean of its insertion AUC and of 1 minus its deletion AUC.
 """
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 import numpy as np
@@ -61,6 +61,7 @@ class MaskingComparison:
 
     Attributes:
         group_label: The labels that distinguish this comparison from others, or an empty string.
+        fingerprints: The fingerprints of the compared rows.
         methods: The methods, the best under the unseen maskings first.
         conflict: Why the first method is not marked as the best despite its mean, if that is so.
         is_leader_weak: Whether the first method has no mark, because of the controls.
@@ -69,6 +70,7 @@ class MaskingComparison:
 
     group_label: str
     subject: Subject
+    fingerprints: Collection[str]
     maskings: Sequence[str]
     unseen_maskings: Sequence[str]
     methods: Sequence[MethodUnderMaskings]
@@ -164,6 +166,7 @@ def _compare_setup(
     return MaskingComparison(
         group_label=group_label,
         subject=Subject.from_rows(scored_rows, own, options.subset),
+        fingerprints=own,
         maskings=maskings,
         unseen_maskings=unseen,
         methods=[

@@ -24,6 +24,7 @@ from typing import Any, TypedDict
 
 import numpy as np
 
+from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.tables import Record, Table
 from ...core.components.options import read_options
 from ...core.storage.provenance import StoredSettings
@@ -32,7 +33,8 @@ from ...inference.game import OBJECTIVES
 from ...studies.base.titles import append_differences
 from .comparison_groups import GroupLabels
 from .curve_readout import AREA_BUDGETS_PERCENT
-from .summaries import GroupSummary
+from .magnitudes import build_magnitudes_note
+from .summaries import GroupSummary, Summary
 
 PUBLISHED_VALUE_COUNTS = {"insertion": 1, "deletion": 1, "highest": len(AREA_BUDGETS_PERCENT)}
 """The number of values under each numeric key of an entry of `published`."""
@@ -139,7 +141,9 @@ def build_published_columns(entry: PublishedEntry, objective: str) -> Record:
 
 
 def build_paper_tables(
-    groups: Mapping[tuple[str, str], GroupSummary], commands: Sequence[StoredSettings]
+    groups: Mapping[tuple[str, str], GroupSummary],
+    commands: Sequence[StoredSettings],
+    styles: MethodStyles,
 ) -> list[Table]:
     """Fill the tables that the stored settings of a run describe.
 
@@ -154,7 +158,7 @@ def build_paper_tables(
             prefix = f"{stored.dataset['name']} " if len(datasets) > 1 else ""
             builder = builders.setdefault(layout.title, _TableBuilder(layout.title, groups))
             builder.add_run(stored, layout, prefix)
-    return [builder.build() for builder in builders.values() if builder.row_names]
+    return [builder.build(styles) for builder in builders.values() if builder.row_names]
 
 
 @dataclass(frozen=True)
@@ -172,7 +176,8 @@ class _TableBuilder:
     """Collects the cells of one table from all runs whose tables have its title.
 
     A row's ID is the names of its methods. `columns` holds the cells by heading, by the labels of
-    their rows, and by row ID. `published` is indexed by heading and row ID.
+    their rows, and by row ID. `published` is indexed by heading and row ID. `sources` pairs
+    each cell's summary with its heading.
     """
 
     title: str
@@ -181,6 +186,7 @@ class _TableBuilder:
     row_names: dict[str, str] = field(default_factory=dict)
     columns: dict[str, dict[GroupLabels, dict[str, Cell]]] = field(default_factory=dict)
     published: dict[tuple[str, str], Cell] = field(default_factory=dict)
+    sources: list[tuple[str, Summary]] = field(default_factory=list)
 
     def add_run(self, stored: StoredSettings, layout: _Layout, heading_prefix: str) -> None:
         """Add the table cells of the methods that one file's metadata lists."""
@@ -204,8 +210,9 @@ class _TableBuilder:
                     # A paper may compare methods that divide the image differently.
                     labels = GroupLabels.from_row(group.summary)._replace(players=None)
                     by_labels.setdefault(labels, {})[row_id] = cell
+                    self.sources.append((heading, group.summary))
 
-    def build(self) -> Table:
+    def build(self, styles: MethodStyles) -> Table:
         """Return the table, with formatted rows for people and numeric records for programs."""
         heads = ["method"]
         rows = [[name] for name in self.row_names.values()]
@@ -222,7 +229,8 @@ class _TableBuilder:
                     row.append(_format_cell(cell))
                     record |= {name if x == "value" else f"{name} {x}": cell[x] for x in cell}
         title = f"{self.title}; in parentheses {self.source}" if self.source else self.title
-        return Table(heads=heads, rows=rows, title=title, records=records)
+        note = build_magnitudes_note(styles, self.sources)
+        return Table(heads=heads, rows=rows, title=title, records=records, note=note)
 
 
 def _read_result(read: str, group: GroupSummary) -> Cell:

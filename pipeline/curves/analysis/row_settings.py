@@ -115,10 +115,22 @@ class RowSettings:
         return self.metric.reads_magnitudes or (reads_means and is_rival)
 
     @property
+    def is_search(self) -> bool:
+        """Whether the method finds only an order."""
+        return has_gains(self.method) or MethodTraits(self.method).searches
+
+    @property
     def has_drawn_magnitudes(self) -> bool:
         """Whether the metric reads magnitudes that we have drawn from the order of a search."""
-        is_search = has_gains(self.method) or MethodTraits(self.method).searches
-        return self.metric.reads_magnitudes and is_search
+        return self.metric.reads_magnitudes and self.is_search
+
+    @property
+    def magnitude_columns(self) -> dict[str, bool]:
+        """The entries of a summary from which the marks of magnitudes are made."""
+        return {
+            "reads_magnitudes": self.reads_magnitudes,
+            "has_drawn_magnitudes": self.has_drawn_magnitudes,
+        }
 
     def name_outdated_rules(self, fingerprint: str) -> str:
         """Name the rules that the rows follow, if today's rules would give other values."""

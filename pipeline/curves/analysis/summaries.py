@@ -193,8 +193,7 @@ class GroupSummarizer:
         players = "patches" if str(key["players"]).startswith("grid") else "regions"
         settings = self._rows.settings[key["fingerprint"]]
         summary["scored_over"] = players if settings.metric.is_over_players else None
-        summary["reads_magnitudes"] = settings.reads_magnitudes
-        summary["has_drawn_magnitudes"] = settings.has_drawn_magnitudes
+        summary |= settings.magnitude_columns
         return self._attach_curves(summary, name, (group,))
 
     def _has_highest_columns(self, groups: Groups) -> bool:

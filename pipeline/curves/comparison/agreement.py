@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 import pyarrow as pa
@@ -15,8 +15,9 @@ from ...analysis.statistics.value_ranges import get_difference_range, get_value_
 from ...core.storage import Storage, parts
 from ...core.storage.parts import to_float_array
 from ...studies.base.titles import GroupKey
+from ..analysis.magnitudes import read_magnitudes_note
 from .drift import VARIABLE_COLUMNS
-from .matching import GAME_COLUMNS
+from .matching import GAME_COLUMNS, MatchedRows
 
 GAME_LABEL_COLUMNS = tuple(column for column in GAME_COLUMNS if column != "n_players")
 LABEL_COLUMNS = (*GAME_LABEL_COLUMNS, *(f"against_{column}" for column in VARIABLE_COLUMNS))
@@ -200,9 +201,22 @@ def _select_informative_labels(agreements: Sequence[Agreement]) -> list[str]:
     return list(dict.fromkeys(labels))
 
 
-def save_comparison(run: Storage, drift: pa.Table, agreements: Sequence[Agreement]) -> None:
+def list_marked_differences(pairs: MatchedRows, drift: pa.Table) -> str:
+    """Build the note on the compared measures that read magnitudes in either run, if any do."""
+    columns = [
+        (measure, method, fingerprint)
+        for names in (["method", "fingerprint"], ["against_method", "against_fingerprint"])
+        for measure, method, fingerprint in parts.find_distinct_rows(drift, ["measure", *names])[0]
+        if measure
+    ]
+    return read_magnitudes_note([side.run for side in pairs.sides], columns, pairs.plugins)
+
+
+def save_comparison(
+    run: Storage, drift: pa.Table, agreements: Sequence[Agreement], note: str = ""
+) -> None:
     """Write `drift.parquet`, `drift.csv` and `drift.md`, replacing any earlier comparison."""
-    table = build_agreement_table(agreements)
+    table = replace(build_agreement_table(agreements), note=note)
     run.write(run.path("drift.parquet"), parts.serialize_table(drift))
     run.write(run.path("drift.csv"), table.to_csv().encode())
     run.write(run.path("drift.md"), table.to_markdown().encode())

@@ -31,6 +31,7 @@ class Recommendation:
         comparisons: The comparisons of the last round.
         margin: The gain in quality that justifies a higher cost.
         refused: The reason why each other method could not be used.
+        magnitudes_note: The note that sharpening a heatmap can change the quality, if it can.
     """
 
     names: Sequence[str]
@@ -39,6 +40,7 @@ class Recommendation:
     margin: float
     confidence: float
     refused: Mapping[str, str] = field(default_factory=dict)
+    magnitudes_note: str = ""
 
     @property
     def worthwhile_methods(self) -> list[str]:
@@ -64,6 +66,7 @@ class Recommendation:
                     f"required margin is {self.margin:g}"
                 )
         lines += [f"left out: {name}: {reason}" for name, reason in self.refused.items()]
+        lines += filter(None, [self.magnitudes_note])
         return "\n".join(lines)
 
     def build_table(self) -> Table:

@@ -13,6 +13,7 @@ from ...runtime.config.composition import load_preset
 from ...runtime.run.outcome import Outcome
 from ...runtime.run.session import RunSession
 from ...runtime.verification import read_last_accepted_settings
+from ..analysis.magnitudes import read_magnitudes_note
 from ..rows import CURVES
 from .advice import Recommendation
 from .candidates import Candidates
@@ -99,6 +100,11 @@ def find_recommendation(
         margin=margin,
         confidence=confidence,
         refused=refused,
+        magnitudes_note=read_magnitudes_note(
+            [scope.open(settings["out"], CURVES)],
+            [("quality", *entry) for entry in fingerprints.items()],
+            settings["plugins"],
+        ),
     )
     forwards_per_image = sum(
         measurements.compute_mean_forwards(name) + candidates.metric_forwards[name]

@@ -12,9 +12,9 @@ from ...core.system.counts import format_count
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.cells import Cell, MethodPair, Ranking
 from ..analysis.curve_sums import AUC_NAMES
+from ..analysis.magnitudes import describe_magnitudes, mark_magnitudes
 from ..analysis.model_differences import ModelComparison
 from ..analysis.summaries import Summary
-from .magnitudes import describe_magnitudes, mark_magnitudes
 
 TEXT_WIDTH = 100
 N_LABEL_COLUMNS = 2
@@ -105,7 +105,7 @@ def _build_cell_table(aggregate: CurvesAggregate) -> Table:
         own_summaries = [x.summary for x in aggregate.groups if x.summary["fingerprint"] in own]
         headings.append(cell.name + mark_magnitudes(own_summaries))
         summaries += own_summaries
-    caption = f"{caption} {describe_magnitudes(aggregate, summaries)}".strip()
+    caption = f"{caption} {describe_magnitudes(aggregate.styles, summaries)}".strip()
     return Table(headings, rows, caption, records=records, bold_cells=bold_cells)
 
 

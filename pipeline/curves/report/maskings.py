@@ -4,6 +4,7 @@ import math
 
 from ...analysis.report.tables import Record, Table, format_interval
 from ..analysis.aggregate import CurvesAggregate
+from ..analysis.magnitudes import describe_magnitudes, mark_magnitudes
 from ..analysis.marks import DOES_NOT_BEAT_CONTROLS
 from ..analysis.maskings import MaskingComparison, MethodUnderMaskings
 from ..analysis.subject import format_image_range
@@ -81,7 +82,12 @@ def _build_table(aggregate: CurvesAggregate, comparison: MaskingComparison) -> T
         caption += " The AUCs are estimates from some points of each curve."
     if comparison.conflict:
         caption += f" {comparison.conflict.describe(aggregate.styles.format_title)}"
-    headings = ["method", *comparison.maskings, "unseen ↑", "behind the best"]
+    summaries = [
+        x.summary for x in aggregate.groups if x.summary["fingerprint"] in comparison.fingerprints
+    ]
+    caption = f"{caption} {describe_magnitudes(aggregate.styles, summaries)}".strip()
+    qualities = [name + mark_magnitudes(summaries) for name in (*comparison.maskings, "unseen ↑")]
+    headings = ["method", *qualities, "behind the best"]
     bold_cells = {(row, len(headings) - 2) for row, x in enumerate(comparison.methods) if x.is_best}
     return Table(
         headings,

@@ -13,6 +13,7 @@ from ...core.storage.provenance import ComponentSettings
 from ...core.system.counts import join_words
 from ...errors import UsageError
 from ...studies.base.statement import describe_fill
+from ..analysis.magnitudes import mark_magnitudes
 from ..analysis.metric_grid import GridColumn, MetricGrid
 from ..analysis.row_settings import StoredMetric
 from .column_titles import (
@@ -20,7 +21,6 @@ from .column_titles import (
     has_own_name,
     read_presets,
 )
-from .magnitudes import mark_magnitudes
 
 QUANTITIES = {
     "probability": "the probability of the explained class",

@@ -21,10 +21,10 @@ from ...core.system.counts import format_count, join_words
 from ...core.system.error_messages import end_sentence
 from ..analysis.aggregate import CurvesAggregate, TableAggregate
 from ..analysis.best_method import BestMethod
+from ..analysis.magnitudes import describe_magnitudes, mark_magnitudes
 from ..analysis.metric_grid import GridCell, GridMethod, MetricGrid
 from .cells import TEXT_WIDTH, format_wide_table, wrap_text
 from .column_titles import build_column_titles
-from .magnitudes import describe_magnitudes, mark_magnitudes
 
 TEXT_MARKS = {"best": "*", "tie": "~", None: ""}
 OPTIMISED_MARK = "†"
@@ -276,7 +276,7 @@ class MetricTable:
             yield "* is the best." if is_text else "The best is bold."
         if any(cell.is_optimised for cell in cells):
             yield f"{OPTIMISED_MARK} marks a curve that the method's search has optimised."
-        if note := describe_magnitudes(self.aggregate, (cell.summary for cell in cells)):
+        if note := describe_magnitudes(self.aggregate.styles, (cell.summary for cell in cells)):
             yield note
         names_by_rules: dict[str, list[str]] = {}
         for method in self.grid.methods:

@@ -7,6 +7,7 @@ from ...analysis.report.content import describe_estimates
 from ...analysis.report.templates import render_template
 from ..analysis import edits
 from .section import collect_mean_curves
+from .tables import list_marked_curves
 from .views import ResultViews
 
 
@@ -27,6 +28,7 @@ def render_notebook_html(views: ResultViews) -> str:
         edit_lines=edits.describe_edits(aggregate.edits),
         views=views,
         estimates_note=describe_estimates(curves),
+        curves_note=list_marked_curves(aggregate),
         charts=[figures.render_svg(drawn[name], name, "Mean curves") for name in shown],
     )
     return str(html)

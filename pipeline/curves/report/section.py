@@ -42,6 +42,8 @@ from .tables import (
     build_two_phase_table,
     format_constant_labels,
     format_published_sources,
+    list_marked_curves,
+    list_marked_measures,
 )
 from .views import ResultViews
 
@@ -200,6 +202,7 @@ def _render_html(
         ],
         has_curves=bool(curves),
         estimates_note=describe_estimates(curves),
+        curves_note=list_marked_curves(aggregate),
         picture_lines=picture_lines,
         protocols=protocols,
         edits_heading=edits.HEADING,
@@ -209,7 +212,7 @@ def _render_html(
         links_legend=LINKS_LEGEND,
         confidence_percent=100 * options.confidence,
         least_first_titles=_list_least_first_titles(aggregate, summaries),
-        auc_table=auc_table,
+        auc_table=replace(auc_table, note=list_marked_measures(aggregate, summaries)),
         row_marks=[cell.mark or "" for cell in cells],
         marked_heading=_get_compared_heading(auc_table, options.quantity),
         confidence_table=build_confidence_table(aggregate),

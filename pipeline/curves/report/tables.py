@@ -4,7 +4,7 @@ The headings become the column names of CSV files, which users' scripts may read
 """
 
 import math
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import accumulate
 
@@ -21,10 +21,10 @@ from ..analysis.comparisons import Row
 from ..analysis.curve_readout import AREA_BUDGETS_PERCENT, SMALL_AREA_PERCENT
 from ..analysis.curve_sums import AUC_NAMES, DEFAULT_MEASURE, HIGHEST_COLUMNS, REMOVAL_COLUMNS
 from ..analysis.edits import format_edits
+from ..analysis.magnitudes import build_magnitudes_note, describe_magnitudes, mark_magnitudes
 from ..analysis.metric_grid import GridCell
 from ..analysis.summaries import Summary
 from .cells import format_sweep, name_measure
-from .magnitudes import MAGNITUDES_MARK, describe_magnitudes, mark_magnitudes
 from .metric_table import ARROWS, PARTIAL_MEANS_NOTE, MetricTable
 from .views import ResultViews
 
@@ -81,11 +81,8 @@ def format_terminal_text(views: ResultViews, tables: Mapping[str, Table]) -> str
     paragraphs = list_leading_tables(views.metric_tables.values())
     paragraphs += format_sweep(views.sweeps.values())
     paragraphs += [table.to_text() for table in tables.values()]
-    marked = [group.summary for group in aggregate.groups if group.summary["reads_magnitudes"]]
-    if measures := dict.fromkeys(map(name_measure, marked)):
-        paragraphs.append(
-            f"{MAGNITUDES_MARK} {'; '.join(measures)}. {describe_magnitudes(aggregate, marked)}"
-        )
+    if note := list_marked_measures(aggregate, (group.summary for group in aggregate.groups)):
+        paragraphs.append(note)
     if aggregate.edits:
         paragraphs.append(format_edits(aggregate.edits))
     if aggregate.verdicts:
@@ -98,6 +95,17 @@ def format_terminal_text(views: ResultViews, tables: Mapping[str, Table]) -> str
     if sources := format_published_sources([group.summary for group in aggregate.groups]):
         paragraphs.append(f"published: {sources}")
     return "\n\n".join(paragraphs)
+
+
+def list_marked_measures(aggregate: CurvesAggregate, summaries: Iterable[Summary]) -> str:
+    """Build the note on those measures of some summaries that read magnitudes, if any do."""
+    return build_magnitudes_note(aggregate.styles, ((name_measure(x), x) for x in summaries))
+
+
+def list_marked_curves(aggregate: CurvesAggregate) -> str:
+    """Build the same note for the charts of mean curves."""
+    drawn = (group.summary for group in aggregate.groups if any(group.iter_mean_curves()))
+    return list_marked_measures(aggregate, drawn)
 
 
 def build_auc_table(summaries: Sequence[Summary]) -> Table:
@@ -146,7 +154,8 @@ def _build_measure_files(views: ResultViews, summaries: Sequence[Summary]) -> Ta
         table = replace(once, heads=heads, records=table.records)
     measure = summaries[0]["measure"]
     subject = views.aggregate.subjects[measure].text
-    return replace(table, for_paper=_build_paper_layout(views, measure), subject=subject)
+    note = list_marked_measures(views.aggregate, summaries)
+    return replace(table, for_paper=_build_paper_layout(views, measure), subject=subject, note=note)
 
 
 def build_measure_table(
@@ -261,7 +270,7 @@ def _format_caption(views: ResultViews, cells: Sequence[GridCell], marking: str)
         f"{100 * views.aggregate.confidence:g}% confidence intervals "
         f"({', '.join(labels)}).",
         marking,
-        describe_magnitudes(views.aggregate, summaries),
+        describe_magnitudes(views.aggregate.styles, summaries),
         "Only a method that beats all controls can be bold." * any(x.is_weak for x in cells),
         "The forward passes are those of all orders of a method together, without its curves.",
         PARTIAL_MEANS_NOTE * any(cell.n_failed for cell in cells),
@@ -308,7 +317,8 @@ def build_confidence_table(aggregate: CurvesAggregate) -> Table | None:
             cells = [_format_published(summary, column) for column in HIGHEST_COLUMNS]
             rows.append([f"{summary['title']}, published", *cells, "-"])
     headings = ["method", *(f"within {budget} %" for budget in AREA_BUDGETS_PERCENT), "images"]
-    return Table(headings, rows, title="highest confidence within a fraction of the area")
+    title = "highest confidence within a fraction of the area"
+    return Table(headings, rows, title, note=list_marked_measures(aggregate, summaries))
 
 
 def build_changes_table(aggregate: CurvesAggregate) -> Table | None:
@@ -333,7 +343,9 @@ def build_changes_table(aggregate: CurvesAggregate) -> Table | None:
         )
     small_area_heading = f"{SMALL_AREA_PERCENT} % is enough"
     headings = ["method", "highest value", "least area removed", small_area_heading, "images"]
-    return Table(headings, rows, title="what changes the answer")
+    return Table(
+        headings, rows, title="what changes the answer", note=list_marked_curves(aggregate)
+    )
 
 
 def build_comparison_table(aggregate: CurvesAggregate) -> Table | None:
@@ -367,7 +379,10 @@ def build_comparison_table(aggregate: CurvesAggregate) -> Table | None:
     headings = ["method", *(LABEL_HEADINGS[column] for column in label_columns)]
     headings += ["objective", "measure", "verdict", "difference", "better/worse", "dz"]
     headings += ["more images", "images"]
-    return Table(headings, rows, title="image by image, against the reference")
+    compared = {row[x] for row in comparisons for x in ("fingerprint", "against_fingerprint")}
+    summaries = (x.summary for x in aggregate.groups if x.summary["fingerprint"] in compared)
+    note = list_marked_measures(aggregate, summaries)
+    return Table(headings, rows, title="image by image, against the reference", note=note)
 
 
 def build_two_phase_table(aggregate: CurvesAggregate) -> Table | None:
@@ -392,7 +407,10 @@ def build_two_phase_table(aggregate: CurvesAggregate) -> Table | None:
         )
     headings = ["exact", "cheap", "objective", "measure", "of all images", "of its own alone"]
     headings += ["exact on", "images"]
-    return Table(headings, rows, title="two-phase estimate") if rows else None
+    measures = {estimate["measure"] for estimate in aggregate.comparisons.two_phase}
+    summaries = (x.summary for x in aggregate.groups if x.summary["measure"] in measures)
+    note = list_marked_measures(aggregate, summaries)
+    return Table(headings, rows, title="two-phase estimate", note=note) if rows else None
 
 
 def format_published_sources(summaries: Sequence[Summary]) -> str:

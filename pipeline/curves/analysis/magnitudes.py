@@ -1,0 +1,69 @@
+"""Mark the columns whose values an increasing function of a heatmap can change."""
+
+from collections.abc import Collection, Iterable, Sequence
+
+from ...analysis.report.method_styles import MethodStyles
+from ...core.storage import RunDir
+from ...core.system.counts import join_words
+from .row_settings import read_row_settings
+from .summaries import Summary
+
+MAGNITUDES_MARK = "‡"
+
+
+def mark_magnitudes(summaries: Iterable[Summary]) -> str:
+    """Return the suffix for the heading of a column with these summaries, which may be empty."""
+    return MAGNITUDES_MARK * any(summary.get("reads_magnitudes") for summary in summaries)
+
+
+def describe_magnitudes(styles: MethodStyles, summaries: Iterable[Summary]) -> str:
+    """Explain the mark of a table with these summaries, or return an empty string."""
+    marked = [summary for summary in summaries if summary.get("reads_magnitudes")]
+    if not marked:
+        return ""
+    text = (
+        f"{MAGNITUDES_MARK} marks a column that reads a heatmap's magnitudes, so that sharpening "
+        "or flattening a map can win it."
+    )
+    searches = dict.fromkeys(
+        styles.format_title(summary["method"])
+        for summary in marked
+        if summary["has_drawn_magnitudes"]
+    )
+    if searches:
+        text += (
+            " A search finds only an order, so the magnitudes of "
+            f"{join_words(list(searches))} are Pixel Quorum's drawing."
+        )
+    return text
+
+
+def build_magnitudes_note(styles: MethodStyles, columns: Iterable[tuple[str, Summary]]) -> str:
+    """List and explain the marked columns of an output whose headings cannot carry the mark.
+
+    `columns` pairs each summary with the name of its column. The note is empty without a mark.
+    """
+    marked = [(name, summary) for name, summary in columns if mark_magnitudes([summary])]
+    if not marked:
+        return ""
+    names, summaries = zip(*marked, strict=True)
+    listed = "; ".join(dict.fromkeys(names))
+    return f"{MAGNITUDES_MARK} {listed}. {describe_magnitudes(styles, summaries)}"
+
+
+def read_magnitudes_note(
+    runs: Sequence[RunDir], columns: Collection[tuple[str, str, str]], plugins: Sequence[str] = ()
+) -> str:
+    """Build that note without an aggregation, from each (column, method, fingerprint) shown."""
+    settings = read_row_settings(
+        [stored for run in runs for stored in run.read_stored_settings()],
+        {fingerprint: None for *_, fingerprint in columns},
+        plugins,
+    )
+    return build_magnitudes_note(
+        MethodStyles.load(runs[0], ()),
+        (
+            (name, {"method": method, **settings[fingerprint].magnitude_columns})
+            for name, method, fingerprint in columns
+        ),
+    )
