@@ -556,7 +556,8 @@ def test_run_supports_label_maps_with_varying_numbers_of_regions(tmp_path, share
         assert message in rows[key, "random_0"]["error"]
     page = build_report(out)
     assert "not drawn" not in page
-    assert page.count("data:image/webp") == 4 + 2 * (1 + 2)  # Two images are shown by methods.
+    # Two images are shown by methods, and one photograph beside its input.
+    assert page.count("data:image/webp") == 4 + 2 * (1 + 2) + 2
     assert len(read_json_element(page, "regions")) == 2 and len(list_tiles(page)) == 2 * (1 + 2)
 
 
