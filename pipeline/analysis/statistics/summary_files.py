@@ -45,9 +45,9 @@ def save_summary(
 
 
 def replace_table(run: Storage, name: str, table: pa.Table | None) -> None:
-    """Write a table to `<out>/<name>.parquet`, or delete that file if there are no rows."""
+    """Write a table to `<out>/<name>.parquet`, or delete that file if the table is None."""
     path = run.path(f"{name}.parquet")
-    if table is None or not len(table):
+    if table is None:
         run.remove(path)
     else:
         run.write(path, _encode_parquet(table))
