@@ -20,6 +20,7 @@ from timm.models._hub import save_for_hf
 from torch import nn
 
 from pipeline.core.components import build_component
+from pipeline.core.storage.provenance import StoredSettings
 from pipeline.errors import UsageError
 from pipeline.models.classifier_head import split_classifier
 from pipeline.models.recorded_options import RecordedOptions, log_once
@@ -230,7 +231,7 @@ def test_reevaluate_keeps_the_baseline_s_preprocessing_and_classes(settings, sav
     preprocessing = json.loads(json.dumps(PREPROCESSING | {"crop_pct": 1.0}))
     provenance = {"preprocessing": preprocessing, "class_names": NAMES}
     rows = pa.table({"prediction": [0]})
-    baseline = SimpleNamespace(provenance=provenance, are_classes=True, rows=rows)
+    baseline = SimpleNamespace(stored=StoredSettings.parse(provenance), are_classes=True, rows=rows)
     matched, (note,) = match_baseline(settings, baseline, {}, "skip")
     assert build_component(matched["model"]).load().preprocessing["crop_pct"] == 1.0
     assert "crop_pct=1.0 instead of 0.8" in note
@@ -242,7 +243,7 @@ def test_reevaluate_keeps_the_baseline_s_preprocessing_and_classes(settings, sav
 def test_reevaluate_gives_a_bare_checkpoint_the_pooling_of_the_baseline(settings, save, network):
     recorded_kwargs = build_component(settings["model"]).load().recorded_kwargs
     provenance = {"preprocessing": PREPROCESSING, "recorded_kwargs": recorded_kwargs}
-    baseline = SimpleNamespace(provenance=provenance, are_classes=False)
+    baseline = SimpleNamespace(stored=StoredSettings.parse(provenance), are_classes=False)
     assert "kwargs" not in match_baseline(settings, baseline, {}, "skip")[0]["model"]
     matched, _ = match_baseline(settings, baseline, {"weights": save()}, "skip")
     assert_same_logits(build_component(matched["model"]).load(), network)

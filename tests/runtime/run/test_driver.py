@@ -516,7 +516,9 @@ def test_stopped_run_counts_only_durable_rows_as_computed(make_driver, monkeypat
     with RunSession("evaluate", StopSignal(), record=Mock()) as session:
         monkeypatch.setattr(session._workers, "start", lambda _: started)
         session.lock_run_directory(settings)
-        run = _Run(settings, read_options(RunOptions, settings), driver.run, "", session.study)
+        run = _Run(
+            settings, read_options(RunOptions, settings), driver.run, "", session.study, False
+        )
         outcome = session._compute_missing_rows(run, driver.worklist, None)
     assert (outcome.computed_images, outcome.computed_rows) == (1, 1) and "1 of 4 images" in str(
         outcome.error

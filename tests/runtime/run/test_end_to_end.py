@@ -42,7 +42,7 @@ CONTRACT_COLUMNS = (
     "auc_probability auc_top1 flip evaluations tokens seconds status error "
     "heat judge measure value order_model order_weights "
     "answer box prompt reply phrase span region ranking_precision own_value stride "
-    "correct counts smoothed"
+    "correct counts smoothed mosaic_cell mosaic_shards mosaic_keys mosaic_heat"
 ).split()
 
 
@@ -268,7 +268,8 @@ def test_aggregate_writes_summary_and_self_contained_report(finished_run):
     html = (finished_run / "report" / "index.html").read_text()
     shown = read_inline_images(html)
     assert len(shown) == 8
-    assert html.count("data:image/webp") == 8 + 4 * (1 + 5)  # Four images are shown by methods.
+    # Four images are shown by methods, and one photograph beside its input.
+    assert html.count("data:image/webp") == 8 + 4 * (1 + 5) + 2
     items = [item for image in shown for view in image["views"] for item in view["items"]]
     assert len(items) == 8 * 8 and all(item["fraction"] for item in items)
     assert sum(item["values"] is not None for item in items) == 8 * 2  # There are two searches.
