@@ -253,7 +253,8 @@ def test_released_rows_are_computed_again_only_if_they_misread_their_boxes(monke
     data = Collection("tars")
     data.change("p1", box_scale=1 / SIDE, box_left=20)
     with monkeypatch.context() as release:  # It read all boxes as pixels, and did not record them.
-        release.setattr("pipeline.data.annotations.frames.are_fractions", lambda numbers: False)
+        for module in ("core.compat.corrections", "data.annotations.frames"):  # The importer first.
+            release.setattr(f"pipeline.{module}.are_fractions", lambda numbers: False)
         release.setattr("pipeline.studies.base.work.base.add_inputs", lambda sample, inputs: sample)
         compute(data, "judge=energy", "max_failed=1")
     before = read_rows("kept")
