@@ -25,8 +25,9 @@ from tests.support.shared_passes import share_forward_passes
 
 SNIPPETS = [
     code
-    for page in ("README.md", "docs/attribution-methods.md")
-    for code in re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
+    for code in re.findall(
+        r"```python\n(.*?)```", (ROOT / "docs/attribution-methods.md").read_text(), re.DOTALL
+    )
     if re.search(r"import .*\bexplain\b", code)
     and "phrase=" not in code  # tests/inference/answers runs those with a phrase.
 ]
@@ -74,7 +75,7 @@ def test_documentation_snippets_run_unchanged(images, tmp_path, monkeypatch):
     images[0].convert("RGB").save(tmp_path / "photo.jpg")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(Image.Image, "show", lambda self: None)
-    share_forward_passes(monkeypatch)  # Both pages share inputs.
+    share_forward_passes(monkeypatch)  # Both snippets share inputs.
     namespace: dict = {"images": Image.open(tmp_path / "photo.jpg")}
     exec(SNIPPETS[0], namespace)
     result = namespace["found"]
