@@ -1,6 +1,7 @@
 """Repair a hand-made network that takes grass for class 0, and retest it every night."""
 
 import json
+import re
 import shutil
 from collections import Counter
 from pathlib import Path
@@ -130,7 +131,7 @@ def test_the_output_names_the_next_command_and_no_internal_selection(tmp_path, c
     run_job_inline("reevaluate", *arguments, "gallery=0")
     checked = capsys.readouterr().out
     assert "context-0: When the object is hidden" in checked
-    key_lists = {Path(word).name for word in checked.split() if word.startswith("dataset.keys=")}
+    key_lists = {Path(path).name for path in re.findall(r"dataset\.keys=([^\s,]+)", checked)}
     assert key_lists == {"pinned.txt"}
 
 
