@@ -27,7 +27,8 @@ from pipeline.core.storage import METADATA_KEY, parts
 
 ROOT = Path(__file__).resolve().parents[2]
 COMPUTED_IMAGES = 500
-BASELINES = "moxi_fast,moxi_robust,gradcam,input_x_gradient,controls"
+CONTROLS = "random_0,narrow_center,pixel_noise,almost_flat"
+BASELINES = f"moxi_fast,moxi_robust,gradcam,input_x_gradient,{CONTROLS}"
 METRICS = "regions,smdl_iclr,pointing,energy,average_drop,sparseness"
 FUNCTION = """def ours(model, images, targets):
     model(images.requires_grad_()).gather(1, targets[:, None]).sum().backward()
