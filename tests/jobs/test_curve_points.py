@@ -179,3 +179,13 @@ def test_decisions_refuse_estimates(outputs):
         capture(
             decide, "out=few", "method=saliency", "against=random_0", "judge='regions at 3 points'"
         )
+
+
+def test_only_a_curve_that_lacks_points_is_called_estimated(outputs):
+    metrics = ("metrics=[regions,smdl_iclr]", "metrics.smdl_iclr.insertion_steps=25")
+    run_and_count(*metrics, "players.grid=3", "curve_points=8", "out=short")
+    sampled = {(x["judge"][:5], x["objective"]) for x in read_rows("short").values() if x["stride"]}
+    assert sampled == {("pixel", "insertion")}
+    headings = Path("short/tables/results.md").read_text().partition("| method")[2].splitlines()[0]
+    assert headings.count("estim") == 1 and "estim. insertion AUC, pixels" in headings
+    assert Path("short/tables/results.csv").read_text().count("estimated deletion") > 1

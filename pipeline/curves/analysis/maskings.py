@@ -26,7 +26,7 @@ from .comparison_groups import (
     format_labels,
 )
 from .control_tests import find_wins_over_controls
-from .curve_sums import AUC_NAMES, DEFAULT_MEASURE
+from .curve_sums import AUC_NAMES
 from .marks import Conflict, choose_reference, decide_marks
 from .subject import Subject
 
@@ -65,7 +65,7 @@ class MaskingComparison:
         methods: The methods, the best under the unseen maskings first.
         conflict: Why the first method is not marked as the best despite its mean, if that is so.
         is_leader_weak: Whether the first method has no mark, because of the controls.
-        is_estimate: Whether the rows were scored with `curve_points`.
+        is_estimate: Whether `curve_points` has left out points of the curves.
     """
 
     group_label: str
@@ -184,7 +184,12 @@ def _compare_setup(
         ],
         conflict=choose_reference(overall)[1],
         is_leader_weak=0 in weak,
-        is_estimate=groups[0].labels.measure != DEFAULT_MEASURE,
+        is_estimate=any(
+            scored_rows.settings[name].is_estimate(group.labels.objective)
+            for group in groups
+            for member in group.members
+            for name in member.fingerprints
+        ),
     )
 
 

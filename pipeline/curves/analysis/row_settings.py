@@ -1,6 +1,7 @@
 """Give the rows of each fingerprint their description, and decide which rows share a metric."""
 
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -16,9 +17,11 @@ from ...attribution.metrics.measures import Measure, Measures, find_measure, get
 from ...attribution.metrics.pixel_steps import PixelSteps
 from ...attribution.metrics.protocol import MetricTraits
 from ...attribution.metrics.regions import Regions
+from ...attribution.metrics.srg import Srg
 from ...core.compat.player_maps import name_changed_rules
 from ...core.components import build_component, compute_fingerprint, describe_component
 from ...core.components.building import PROJECT_PACKAGES
+from ...core.components.limits import OBJECTIVES
 from ...core.components.options import read_options
 from ...core.storage.provenance import (
     ComponentSettings,
@@ -41,7 +44,8 @@ class StoredMetric:
         own_class: The name of its class, or an empty string for the class of a plugin.
         directions: Its declaration `more_is_better`, if that is known.
         own_measures: What it declares about its values, unless a built-in metric declares that.
-        curve_points: The number of points from which its area was estimated, if it was.
+        curve_points: The setting of that name, if it applies to the metric. A short curve is still
+            scored whole, so ask `RowSettings.is_estimate` before you call a result estimated.
     """
 
     label: str | None = None
@@ -84,11 +88,21 @@ class StoredMetric:
 
 @dataclass(frozen=True, kw_only=True)
 class RowSettings:
-    """The description of one fingerprint's rows, and their metric as a table knows it."""
+    """The description of one fingerprint's rows, and their metric as a table knows it.
+
+    Attributes:
+        whole_objectives: The objectives for which `curve_points` has left out no point of any
+            method's curve in their column of a table. `mark_whole_curves` finds them.
+    """
 
     description: ResultDescription
     metric: StoredMetric
     plugins: Sequence[str]
+    whole_objectives: Collection[str] = ()
+
+    def is_estimate(self, objective: str | None) -> bool:
+        """Check whether the metric's column has values that come from a part of their curves."""
+        return bool(self.metric.curve_points) and objective not in self.whole_objectives
 
     @property
     def stored(self) -> StoredSettings:
@@ -173,6 +187,38 @@ def read_row_settings(
         )
         for fingerprint, identity in identities.items()
     }
+
+
+def mark_whole_curves(
+    settings: Mapping[str, RowSettings], is_sampled: Mapping[tuple[str, str], bool]
+) -> dict[str, RowSettings]:
+    """Fill in `whole_objectives`, given whether each fingerprint and objective has a `stride`."""
+
+    def identify_column(own: RowSettings) -> tuple[str | None, str]:
+        components = own.description.method.players, own.description.metric.masking
+        return own.metric.label, compute_fingerprint([x.settings for x in components])
+
+    columns = {fingerprint: identify_column(own) for fingerprint, own in settings.items()}
+    sampled = set()
+    for (fingerprint, objective), has_stride in is_sampled.items():
+        own = settings[fingerprint]
+        # The row of a search stores its own whole curve, and not SRG's sampled reverse curve.
+        if has_stride or (own.metric.has_class(Srg) and own.is_search):
+            sampled.add((columns[fingerprint], objective))
+    return {
+        fingerprint: replace(
+            own,
+            whole_objectives=[x for x in OBJECTIVES if (columns[fingerprint], x) not in sampled],
+        )
+        for fingerprint, own in settings.items()
+    }
+
+
+def collect_metric_names(settings: Mapping[str, RowSettings]) -> dict[str, str]:
+    """Map the label of each metric to its name, unless several metrics have that name."""
+    names = {str(row.metric.label): row.metric.name for row in settings.values()}
+    counts = Counter(names.values())
+    return {label: name for label, name in names.items() if name and counts[name] == 1}
 
 
 def _read_metric(

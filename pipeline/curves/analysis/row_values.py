@@ -27,7 +27,7 @@ from ..rows import hide_sampled_curves
 from .comparison_groups import ScoredRows
 from .curve_sums import DEFAULT_MEASURE, RESULT_COLUMNS
 from .questions import add_question_labels
-from .row_settings import RowSettings, read_row_settings
+from .row_settings import RowSettings, mark_whole_curves, read_row_settings
 from .seed_pools import find_seed_pools
 
 VALUE_COLUMNS = (*RESULT_COLUMNS, "evaluations")
@@ -74,7 +74,7 @@ def read_row_values(run: RunDir, options: AggregationOptions) -> RowValues:
     attributes = (options.subset.rpartition(":")[0], options.cluster, options.by)
     further = [*VALUE_COLUMNS, "stride", "details", *(x for x in LABEL_COLUMNS if x in attributes)]
     stored_rows = StoredRows.read(run, further, _reduce_values)
-    values = stored_rows.rows.select([*VALUE_COLUMNS, "is_empty"])
+    values = stored_rows.rows.select([*VALUE_COLUMNS, "is_empty", "is_sampled"])
     stored_rows = replace(stored_rows, rows=stored_rows.rows.drop_columns(values.column_names))
     failed_rows = np.flatnonzero(~stored_rows.ok_N)
     failed = stored_rows.read_columns([*IMAGE_COLUMNS, "method", "error"], failed_rows)
@@ -99,7 +99,13 @@ def read_row_values(run: RunDir, options: AggregationOptions) -> RowValues:
         facts[group].errors[error or ""] += 1
 
     quantity_N = np.where(stored_rows.ok_N, columns.get(options.quantity, math.nan), math.nan)
+    n_sampled = np.bincount(group_N[np.asarray(values["is_sampled"])], minlength=len(keys))
     scored_rows = _describe_rows(stored_rows, keys, group_N, quantity_N, options)
+    is_sampled = {
+        (key["fingerprint"], key["objective"]): bool(count)
+        for key, count in zip(keys, n_sampled, strict=True)
+    }
+    scored_rows = replace(scored_rows, settings=mark_whole_curves(scored_rows.settings, is_sampled))
     return RowValues(scored_rows, columns, facts, failures)
 
 
@@ -108,6 +114,7 @@ def _reduce_values(rows: pa.Table) -> pa.Table:
     rows = hide_sampled_curves(rows).append_column(
         "is_empty", pc.equal(rows["details"], _EMPTY_DETAILS)
     )
+    rows = rows.append_column("is_sampled", rows["stride"].is_valid())
     return rows.drop_columns(["stride", "details"])
 
 

@@ -80,8 +80,13 @@ def has_own_name(column: GridColumn) -> bool:
     )
 
 
+def is_estimate(column: GridColumn) -> bool:
+    """Check whether `curve_points` has left out points of a column's curves."""
+    return column.settings is not None and column.settings.is_estimate(column.labels.objective)
+
+
 def _name_column(column: GridColumn) -> str:
-    prefix = "estimated " if column.stored_metric.curve_points else ""
+    prefix = "estimated " if is_estimate(column) else ""
     unit = "pixels" if column.stored_metric.has_class(PixelSteps) else column.over
     if column.stored_metric.ranks_pixels:
         is_imputed = str(column.labels.curve_masking).startswith("linear_imputation")

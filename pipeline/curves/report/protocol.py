@@ -21,6 +21,7 @@ from ...studies.base.statement import (
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.metric_grid import GridMethod, MetricGrid
 from .assumptions import list_results, state_table
+from .column_titles import is_estimate
 from .further_settings import list_further_settings
 from .metric_sentences import describe_metrics
 
@@ -116,9 +117,13 @@ def _describe_readings(aggregate: CurvesAggregate, grid: MetricGrid) -> Iterator
         curves = "Where a method has an insertion and a deletion order, each curve used its own"
         has_others = any(column.cells and not column.objective for column in grid.columns)
         yield curves + ", and all other metrics used the insertion order" * has_others + "."
-    if points := " or ".join(map(str, grid.curve_points)):
+    estimates = list(filter(is_estimate, grid.columns))
+    counts = sorted({column.stored_metric.curve_points or 0 for column in estimates})
+    if points := " or ".join(map(str, counts)):
+        has_exact = any(x.objective and x.cells and not is_estimate(x) for x in grid.columns)
+        areas = "The areas that are marked as estimates" if has_exact else "The areas"
         yield (
-            f"The areas were estimated without bias from both ends and about {points} evenly "
+            f"{areas} were estimated without bias from both ends and about {points} evenly "
             "spaced points of each curve, whose random offset all methods shared for an image."
         )
         if any(cell.is_optimised for method in grid.methods for cell in method.cells):
