@@ -55,7 +55,7 @@ def main(settings: dict[str, Any]) -> None:
     run = open_rows(config.out, CURVES, config.rows)
     all_rows = read_image_rows(run, config.key, config.shard)
     rows = _select_methods(all_rows, config.only, config.key)
-    styles = MethodStyles.load(run, [row["method"] for row in all_rows])
+    styles = MethodStyles.load_for_runs([run])
     gallery = OrderGallery(run, build_group_names(rows, run.read_stored_settings()), config.plugins)
     entry = gallery.build_entry(rows, image_figure.build_panels)
     if not any(view.items for view in entry.views):

@@ -4,7 +4,6 @@ A group is the set of rows with one fingerprint and one objective. The tables of
 need only the rows' values, so they are complete before any curve is read.
 """
 
-from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
@@ -35,7 +34,7 @@ from .metric_grid import (
 from .model_differences import ModelComparison, compare_models
 from .pairs import PairSummary, summarize_pairs
 from .paper_tables import build_paper_tables, build_published_columns, collect_published_entries
-from .row_settings import RowSettings
+from .row_settings import RowSettings, collect_metric_names
 from .row_values import Failures, read_row_values
 from .subject import Subject
 from .sufficiency import Sufficiency, measure_sufficiency
@@ -248,12 +247,7 @@ def _describe_measures(scored_rows: ScoredRows, subset: str) -> dict[str, Subjec
 def _load_styles(scored_rows: ScoredRows, options: AggregationOptions) -> MethodStyles:
     names = (*scored_rows.names.values(), *(pool.name for pool in scored_rows.pools))
     methods = [name.method for name in names]
-    styles = MethodStyles.load(scored_rows.stored_rows.run, methods, options.display_names)
-    return replace(styles, metric_names=_collect_metric_names(scored_rows.settings))
-
-
-def _collect_metric_names(settings: Mapping[str, RowSettings]) -> dict[str, str]:
-    """Map the label of each metric to its name, unless several metrics have that name."""
-    names = {str(row.metric.label): row.metric.name for row in settings.values()}
-    counts = Counter(names.values())
-    return {label: name for label, name in names.items() if name and counts[name] == 1}
+    commands = [settings.stored for settings in scored_rows.settings.values()]
+    run = scored_rows.stored_rows.run
+    styles = MethodStyles.load(run, methods, options.display_names, commands)
+    return replace(styles, metric_names=collect_metric_names(scored_rows.settings))

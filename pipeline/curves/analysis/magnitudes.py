@@ -61,7 +61,7 @@ def read_magnitudes_note(
         plugins,
     )
     return build_magnitudes_note(
-        MethodStyles.load(runs[0], ()),
+        MethodStyles.load_for_runs(runs),
         (
             (name, {"method": method, **settings[fingerprint].magnitude_columns})
             for name, method, fingerprint in columns
