@@ -26,14 +26,15 @@ from ..core.system.credentials import redact_secrets
 from ..curves.analysis.magnitudes import build_magnitudes_note
 from ..curves.analysis.row_settings import read_row_settings
 from ..curves.comparison.agreement import (
-    build_agreement_table,
     list_marked_differences,
     save_comparison,
     summarize_agreement,
 )
 from ..curves.comparison.drift import compute_drift
 from ..curves.comparison.matching import RunRows, match_rows
+from ..curves.comparison.names import DriftNames
 from ..curves.comparison.page import iter_image_comparisons
+from ..curves.comparison.tables import build_agreement_tables
 from ..data.content import HEATMAP_INPUT_PREFIX, list_heatmap_hashes
 from ..data.identities import read_identities
 from ..errors import UsageError
@@ -178,7 +179,7 @@ def compare_with_baseline(
     n_shown = max(MAX_LISTED_IMAGES, options.gallery)
     most_changed = select_changed_images(drift, quantities, verdicts, n_shown)
     notes = [*(night.notes if night else ()), *pairs.format_notes(RUN_NAMES), *box_notes]
-    styles = MethodStyles.load(Storage(baseline.run), ())
+    styles = MethodStyles.load_for_runs(runs[::-1])  # The baseline's display names take priority.
     marked = list(iter_magnitude_columns(quantities, rules.settings))
     result = NightlyResult(
         baseline=baseline,
@@ -203,12 +204,16 @@ def compare_with_baseline(
     inputs["tolerances"] = [[x.tolerance, x.has_margin, x.doubt] for x in quantities]
     history, is_new = _record_result(options, result, inputs, check.quantities)
     agreements = summarize_agreement(drift, confidence=options.rule.confidence)
-    save_comparison(run, drift, agreements, list_marked_differences(pairs, drift))
+    drift_names = DriftNames.from_pairs(pairs, drift, styles)
+    tables = build_agreement_tables(agreements, drift_names)
+    save_comparison(run, drift, agreements, tables, list_marked_differences(pairs, drift))
     result.save(run)
     shown = most_changed[: options.gallery]
     explanations = Explanations(
-        images=list(iter_image_comparisons(runs, shown, RUN_NAMES, draw, options.plugins)),
-        agreement=build_agreement_table(agreements),
+        images=list(
+            iter_image_comparisons(runs, shown, drift_names, RUN_NAMES, draw, options.plugins)
+        ),
+        tables=tables,
     )
     _write_report(options, result, history, explanations)
     return result, is_new

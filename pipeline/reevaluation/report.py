@@ -34,7 +34,7 @@ class Explanations:
     """What only a baseline of curves adds. `images` come from `iter_image_comparisons`."""
 
     images: Sequence[Mapping[str, object]]
-    agreement: Table
+    tables: Sequence[Table]
 
 
 class _Cell(NamedTuple):

@@ -214,7 +214,13 @@ class NightlyResult:
 
     def build_table(self) -> Table:
         """Return a table with the verdict and the statistics of each quantity."""
-        return Table(TABLE_HEADERS, list(map(_format_cells, self._select_listed_verdicts())))
+        verdicts = self._select_listed_verdicts()
+        return Table(TABLE_HEADERS, [[self._format_title(x), *_format_cells(x)] for x in verdicts])
+
+    def _format_title(self, verdict: QuantityVerdict) -> str:
+        """Return a quantity's title, with the display name of its method if it has one."""
+        subject = self.styles.format_title(verdict.subject) if verdict.method else verdict.subject
+        return replace(verdict, subject=subject).title
 
     def to_dict(self) -> dict[str, Any]:
         """Return the content of `verdict.json`."""
@@ -299,7 +305,7 @@ def verdict_to_dict(verdict: QuantityVerdict) -> dict[str, Any]:
 
 
 def _format_cells(verdict: QuantityVerdict) -> list[str]:
-    """Format the table row of one quantity."""
+    """Format the cells that follow the title of a quantity."""
     if verdict.word != INCONCLUSIVE:
         images_needed = "-"
     elif verdict.needed is None:
@@ -307,7 +313,6 @@ def _format_cells(verdict: QuantityVerdict) -> list[str]:
     else:
         images_needed = str(verdict.needed)
     return [
-        verdict.title,
         verdict.word,
         format_number(verdict.mean, "+.4f"),
         f"[{format_number(verdict.low, '+.4f')}, {format_number(verdict.high, '+.4f')}]",

@@ -67,6 +67,8 @@ COPIED_COLUMNS = (
     *("fingerprint", "label", "prediction", "target"),
 )
 COPIED_AGAINST_COLUMNS = (*VARIABLE_COLUMNS, "fingerprint", "prediction", "target")
+ROUNDING_SHARE = 1e-4
+"""A difference below this share of the value does not make an image count as changed."""
 AUC_DIFFERENCE_COLUMNS = {"auc_probability": "auc_difference", "auc_top1": "auc_top1_difference"}
 
 
@@ -79,7 +81,11 @@ class DisplayedDrift(TypedDict):
     objective: str
     fingerprint: str
     against_fingerprint: str
+    players: str | None
+    curve_masking: str | None
+    judge: str | None
     measure: str | None
+    value: float | None
     difference: float | None
     iou: float | None
     same_picks: float
@@ -155,10 +161,11 @@ def _rank_changed_images(drift: pa.Table) -> tuple[list[tuple[Any, ...]], np.nda
 
 def _measure_drift(drift: pa.Table) -> np.ndarray:
     """Return three sort keys (3, R) that grow with a row's drift, and are 0 without a change."""
-    difference_R, iou_R, picks_R = (
-        to_float_array(drift[x]) for x in ("difference", "iou", "same_picks")
+    value_R, difference_R, iou_R, picks_R = (
+        to_float_array(drift[x]) for x in ("value", "difference", "iou", "same_picks")
     )
-    return np.nan_to_num([np.abs(difference_R), 1 - iou_R, 1 - picks_R])
+    is_rounding_R = np.abs(difference_R) < ROUNDING_SHARE * np.abs(value_R)
+    return np.nan_to_num([np.where(is_rounding_R, 0, np.abs(difference_R)), 1 - iou_R, 1 - picks_R])
 
 
 class _Block(NamedTuple):

@@ -1,4 +1,4 @@
-"""The report section of a comparison: the agreement table and the images that drifted most."""
+"""The report section of a comparison: the agreement tables and the images that drifted most."""
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -9,11 +9,14 @@ import pyarrow as pa
 from ...analysis.report import GroupName, Section, encoding
 from ...analysis.report.gallery import DrawItems
 from ...analysis.report.image_reader import GalleryRow
+from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.templates import render_template
 from ...core.storage import RunDir
 from ..report.gallery_tiles import OrderGallery
-from .agreement import Agreement, build_agreement_table
+from .agreement import Agreement
 from .drift import DisplayedDrift, DriftedImage, count_changed_images, find_most_drifted_images
+from .names import DriftNames
+from .tables import build_agreement_tables
 
 MAX_ROWS_PER_IMAGE = 3
 """The number of an image's most drifted rows that are drawn."""
@@ -24,6 +27,7 @@ def build_comparison_section(
     drift: pa.Table,
     agreements: Sequence[Agreement],
     *,
+    drift_names: DriftNames,
     names: tuple[str, str],
     draw: DrawItems,
     gallery: int,
@@ -36,12 +40,12 @@ def build_comparison_section(
     yields the plain image and then each row's order, with "picture_HWC", "title" and "caption".
     """
     changed_images = find_most_drifted_images(drift, gallery)
-    comparisons = iter_image_comparisons(runs, changed_images, names, draw, plugins)
+    comparisons = iter_image_comparisons(runs, changed_images, drift_names, names, draw, plugins)
     html = render_template(
         Path(__file__).with_name("section.html"),
         names=names,
         directories=[run.out for run in runs],
-        agreement=build_agreement_table(agreements),
+        tables=build_agreement_tables(agreements, drift_names),
         notes=notes,
         n_changed_images=count_changed_images(drift),
         n_images=len(drift.group_by(["shard", "key"]).aggregate([])),
@@ -59,6 +63,7 @@ def build_comparison_section(
 def iter_image_comparisons(
     runs: tuple[RunDir, RunDir],
     images: Sequence[DriftedImage],
+    drift_names: DriftNames,
     names: tuple[str, str],
     draw: DrawItems,
     plugins: Sequence[str],
@@ -80,13 +85,13 @@ def iter_image_comparisons(
         errors: list[str] = []
         for position, drift_row in enumerate(drift_rows[:MAX_ROWS_PER_IMAGE]):
             for painter in (against_painter, out_painter):
-                tiles, tile_errors = painter.draw_tiles(drift_row)
+                tiles, tile_errors = painter.draw_tiles(drift_row, drift_names.styles)
                 if position == 0:
                     input_tiles += tiles[:1]
                 order_tiles += tiles[1:2]
                 errors += tile_errors
         yield {
-            "title": f"{key}: {_describe_change(drift_rows[0])}",
+            "title": f"{key}: {_describe_change(drift_rows[0], drift_names)}",
             "tiles": [*input_tiles, *order_tiles],
             "errors": list(dict.fromkeys(errors)),
         }
@@ -112,12 +117,14 @@ class _TilePainter:
         self._group_names: dict[str, GroupName] = {}
         self._gallery = OrderGallery(run, self._group_names, plugins)
 
-    def draw_tiles(self, drift_row: DisplayedDrift) -> tuple[list[dict[str, str]], list[str]]:
+    def draw_tiles(
+        self, drift_row: DisplayedDrift, styles: MethodStyles
+    ) -> tuple[list[dict[str, str]], list[str]]:
         """Return the tiles of the plain image and of the row's order, and any error messages."""
         fingerprint = drift_row[self._fingerprint_column]
         row = self._rows[self._identify(drift_row)]
         self._group_names[fingerprint] = GroupName(
-            method=row["method"], variant="", model=row["model"] or "the model"
+            method=styles.format_title(row["method"]), variant="", model=row["model"] or "the model"
         )
         entry = self._gallery.build_entry([row], self._draw)
         tiles = [
@@ -146,11 +153,11 @@ def _read_rows(
     }
 
 
-def _describe_change(row: DisplayedDrift) -> str:
+def _describe_change(row: DisplayedDrift, names: DriftNames) -> str:
     """Summarise a drift row in one line, for the heading of its image."""
-    changes = [f"{row['method']}, {row['objective']}"]
+    changes = [f"{names.styles.format_title(row['method'])}, {names.get_title(row).text}"]
     if row["difference"] is not None:
-        changes.append(f"{row['measure']} {row['difference']:+.3f}")
+        changes[0] += f" {row['difference']:+.3f}"
     if row["iou"] is not None:
         changes.append(f"IoU of the players up to the flip {row['iou']:.2f}")
     if row["flipped"]:

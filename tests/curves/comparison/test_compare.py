@@ -11,14 +11,16 @@ from scipy.stats import kendalltau, spearmanr
 
 from pipeline.attribution.metrics.direction import get_direction_sign
 from pipeline.curves.comparison.agreement import (
-    build_agreement_table,
     list_exceeded_thresholds,
     summarize_agreement,
 )
 from pipeline.curves.comparison.drift import DRIFT_SCHEMA, compute_drift, find_most_drifted_images
 from pipeline.curves.comparison.matching import match_rows
+from pipeline.curves.comparison.names import DriftNames
 from pipeline.curves.comparison.order_similarity import Orders, compare_orders, compute_iou
+from pipeline.curves.comparison.tables import build_agreement_tables, describe_agreement
 from pipeline.errors import UsageError
+from pipeline.runtime.config.composition import load_preset
 from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
@@ -38,6 +40,16 @@ def compare_runs(run, other_run, **options):
     return rows, summarize_agreement(rows, **SUMMARY_OPTIONS)
 
 
+def format_differences(agreements) -> str:
+    return build_agreement_tables(agreements, DriftNames())[0].to_text()
+
+
+def list_violations(agreements, thresholds) -> list[str]:
+    return list_exceeded_thresholds(
+        agreements, thresholds, lambda own: describe_agreement(own, DriftNames())
+    )
+
+
 def test_identical_rows_agree_despite_different_fingerprints(tmp_path):
     pairs = match_rows(write_run(tmp_path / "one", "f"), write_run(tmp_path / "two", "g"))
     rows = compute_drift(pairs, 0.5)
@@ -55,13 +67,57 @@ def test_identical_rows_agree_despite_different_fingerprints(tmp_path):
     assert find_most_drifted_images(rows, 9) == []
 
 
+@pytest.mark.parametrize(
+    ("value", "other_value", "n_changed"), [(0.5, 0.5 + 5e-9, 0), (0.5, 0.501, 3), (5e-9, 1e-8, 3)]
+)
+def test_a_rounding_error_is_no_change_at_any_scale(tmp_path, value, other_value, n_changed):
+    drift, (agreement,) = compare_runs(
+        write_run(tmp_path / "one", auc_probability=value),
+        write_run(tmp_path / "two", "g", auc_probability=other_value),
+    )
+    assert len(find_most_drifted_images(drift, 9)) == n_changed
+    assert agreement.difference == pytest.approx(value - other_value, abs=0, rel=1e-6)
+
+
+def test_the_terminal_warns_first_and_names_metrics_as_the_runs_do(tmp_path, capsys):
+    imputed = "regions(masking=linear_imputation, pooling=rank) at 4 points"
+    metrics = {
+        "imputed": {"judge": imputed, "curve_masking": "linear_imputation", "stride": 2},
+        "mosaic": {"judge": "mosaic", "measure": "mosaic", "value": 0.5, "auc_probability": None},
+    }
+    for out, target in (("one", "label"), ("two", "prediction")):
+        parts = []
+        for name, columns in metrics.items():
+            columns = {"measure": "estimated_auc_probability", "value": 0.5} | columns
+            rows = [
+                make_curve_row("a", out + name, "gradcam", objective=x, players="grid2", **columns)
+                for x in ("insertion", "deletion")
+            ]
+            judge = load_preset("judge", name)
+            stored = make_provenance(out + name, "gradcam", judge=judge, target=target)
+            stored["config"]["curve_points"] = 4
+            stored["metric_list"] = {"name": name, "names": list(metrics), "inapplicable": {}}
+            parts.append((rows, stored))
+        write_parts(tmp_path / out, *parts)
+    assert run_job_inline("compare", f"out={tmp_path}/one", f"against={tmp_path}/two") == 0
+    warning, differences, orders, _ = capsys.readouterr().out.split("\n\n")
+    assert warning.startswith("warning") and "target is label" in warning
+    assert [line.strip().split("  ")[0] for line in differences.splitlines()[3:]] == [
+        *("estimated deletion AUC, imputed patches", "Grad-CAM"),
+        *("estimated insertion AUC, imputed patches", "Grad-CAM"),
+        *("mosaic", "Grad-CAM"),
+    ]
+    assert "zero" not in differences and orders.count("Grad-CAM") == 1
+    assert max(map(len, f"{differences}\n{orders}".splitlines())) <= 100
+
+
 def test_difference_on_a_single_image_has_no_interval(tmp_path):
     for keys, interval_text in (("a", "[-, -]"), ("abcdef", "[-1.00e-01, -1.00e-01]")):
         run = write_run(tmp_path / f"one{keys}", "f", keys=keys, auc_probability=0.5)
         _, agreements = compare_runs(
             run, write_run(tmp_path / f"two{keys}", keys=keys, auc_probability=0.6)
         )
-        assert f"-1.00e-01 {interval_text}" in build_agreement_table(agreements).to_markdown()
+        assert f"-1.00e-01 {interval_text}" in format_differences(agreements)
 
 
 def test_agreement_matches_a_worked_example(tmp_path):
@@ -176,7 +232,7 @@ def test_models_in_one_directory_are_compared_with_where_and_across(tmp_path):
     rows, (agreement,) = compare_runs(mixed_run, mixed_run, where=where, across=["model"])
     assert agreement.labels["model"] == "v2" and agreement.labels["against_model"] == "v1"
     assert rows["against_fingerprint"].to_pylist() == ["f"] * 3
-    assert "against model" in build_agreement_table([agreement]).heads
+    assert "model: v2; against model: v1" in format_differences([agreement])
     with pytest.raises(UsageError, match="two settings for the same images: model is v1 and v2"):
         match_rows(mixed_run, mixed_run, across=["model"])
     with pytest.raises(UsageError, match=r"across=\['modle'\]: Runs cannot .* Use one of model"):
@@ -225,8 +281,8 @@ def test_metrics_without_a_curve_are_compared_by_value(tmp_path):
     assert agreement.difference == -0.25
     assert agreement.loss == 0.25
     assert rows["iou"].null_count == rows["auc_difference"].null_count == 3
-    assert "+0.00" not in build_agreement_table([agreement]).to_text()
-    assert "-2.50e-01" in build_agreement_table([agreement]).to_text()
+    assert "+0.00" not in format_differences([agreement])
+    assert "-2.50e-01" in format_differences([agreement])
 
 
 @pytest.mark.parametrize(
@@ -292,17 +348,14 @@ def test_only_exceeded_thresholds_are_listed(tmp_path):
     )
     _, agreements = compare_runs(run, other_run)
     no_thresholds = dict.fromkeys(("iou", "flips", "loss", "change"))
-    assert list_exceeded_thresholds(agreements, no_thresholds) == []
-    assert (
-        list_exceeded_thresholds(agreements, {"iou": 0.0, "flips": 1.0, "loss": 0.2, "change": 0.2})
-        == []
-    )
-    assert list_exceeded_thresholds(
+    assert list_violations(agreements, no_thresholds) == []
+    assert list_violations(agreements, {"iou": 0.0, "flips": 1.0, "loss": 0.2, "change": 0.2}) == []
+    assert list_violations(
         agreements, {"iou": 0.1, "flips": 0.9, "loss": 0.05, "spearman": -1.0}
     ) == [
-        "moxi, insertion: iou 0 < 0.1 (fail_if.iou)",
-        "moxi, insertion: flips 1 > 0.9 (fail_if.flips)",
-        "moxi, insertion: loss 0.1 > 0.05 (fail_if.loss)",
+        "moxi, insertion auc_probability: iou 0 < 0.1 (fail_if.iou)",
+        "moxi, insertion auc_probability: flips 1 > 0.9 (fail_if.flips)",
+        "moxi, insertion auc_probability: loss 0.1 > 0.05 (fail_if.loss)",
     ]
 
 
@@ -326,7 +379,7 @@ def test_compare_writes_its_files_and_exits_with_3_beyond_a_threshold(tmp_path, 
     rows = pq.read_table(tmp_path / "one" / "drift.parquet")
     assert rows.schema.names == DRIFT_SCHEMA.names and len(rows) == 2
     assert (tmp_path / "one" / "drift.csv").read_text().count("\n") == 2
-    assert (tmp_path / "one" / "drift.md").read_text().startswith("| method | objective |")
+    assert "| insertion AUC, regions | moxi | 2 |" in (tmp_path / "one" / "drift.md").read_text()
     page = (tmp_path / "one" / "report" / "drift.html").read_text()
     assert "1 of 2 images changed" in page and "a: moxi, insertion" in page
     assert page.count("data:image/webp") == 4 and "b: moxi" not in page

@@ -1,0 +1,102 @@
+"""Name the methods and the metrics of a comparison as the tables of its runs do."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple, Self
+
+import pyarrow as pa
+
+from ...analysis.report.method_styles import MethodStyles
+from ...attribution.metrics.direction import ESTIMATE_PREFIX
+from ...core.storage.parts import find_distinct_rows
+from ...studies.base.titles import GroupKey
+from ..analysis.comparison_groups import GroupLabels
+from ..analysis.metric_grid import GridCell, GridColumn
+from ..analysis.row_settings import (
+    RowSettings,
+    collect_metric_names,
+    mark_whole_curves,
+    read_row_settings,
+)
+from ..report.column_titles import build_column_titles
+from .matching import MatchedRows
+
+METRIC_LABELS = ("judge", "curve_masking", "players", "objective")
+"""The columns of the drift that decide the title of a metric."""
+
+
+class MetricTitle(NamedTuple):
+    """The title of a metric. Only that of a curve names the objective."""
+
+    text: str
+    has_curve: bool = True
+
+
+@dataclass(frozen=True)
+class DriftNames:
+    """The names for people. `titles` is indexed by the values of `METRIC_LABELS`."""
+
+    styles: MethodStyles = field(default_factory=MethodStyles)
+    titles: Mapping[tuple[str | None, ...], MetricTitle] = field(default_factory=dict)
+
+    @classmethod
+    def from_pairs(cls, pairs: MatchedRows, drift: pa.Table, styles: MethodStyles) -> Self:
+        """Look up the metrics of some pairs. `drift` is their result of `compute_drift`."""
+        judges = {
+            fingerprint: judge
+            for side in pairs.sides
+            for fingerprint, judge in find_distinct_rows(side.rows, ["fingerprint", "judge"])[0]
+        }
+        commands = [x for side in reversed(pairs.sides) for x in side.run.read_stored_settings()]
+        settings = read_row_settings(commands, judges, pairs.plugins)
+        styles = replace(styles, metric_names=collect_metric_names(settings))
+
+        names = ["fingerprint", "measure", *METRIC_LABELS]
+        # The difference of the AUCs is null if either run has left out points of the curve.
+        rows = drift.select(names).append_column("lacks_auc", drift["auc_difference"].is_null())
+        distinct, _ = find_distinct_rows(rows, [*names, "lacks_auc"])
+        groups = [dict(zip(rows.column_names, values, strict=True)) for values in distinct]
+        is_sampled = {(x["fingerprint"], x["objective"]): True for x in groups if x["lacks_auc"]}
+        settings = mark_whole_curves(settings, is_sampled)
+        columns = {
+            _identify_metric(group): _build_column(group, settings[group["fingerprint"]])
+            for group in sorted(groups, key=lambda group: group["measure"] is not None)
+        }
+        shown = {_identify_column(column): column for column in columns.values()}
+        texts = dict(zip(shown, build_column_titles(list(shown.values())), strict=True))
+        titles = {
+            key: MetricTitle(texts[_identify_column(column)], column.objective is not None)
+            for key, column in columns.items()
+        }
+        return cls(styles, titles)
+
+    def get_title(self, row: GroupKey) -> MetricTitle:
+        """Return the title of a row's metric, or its objective and measure if that is unknown."""
+        fallback = MetricTitle(f"{row['objective']} {row['measure']}")
+        return self.titles.get(_identify_metric(row), fallback)
+
+
+def _identify_metric(row: GroupKey) -> tuple[str | None, ...]:
+    return tuple(row[label] for label in METRIC_LABELS)
+
+
+def _identify_column(column: GridColumn) -> tuple[str | None, ...]:
+    return column.labels.judge, column.labels.curve_masking, column.over, column.objective
+
+
+def _build_column(group: GroupKey, settings: RowSettings) -> GridColumn:
+    """Describe a group of the drift as a column of a table of methods by metrics."""
+    metric, measure = settings.metric, str(group["measure"] or "").removeprefix(ESTIMATE_PREFIX)
+    players = "patches" if str(group["players"]).startswith("grid") else "regions"
+    # A plugin need not declare that it has no curve.
+    is_plain_value = group["lacks_auc"] and not metric.own_class and not metric.curve_points
+    return GridColumn(
+        metric=metric.name or measure,
+        heading="",
+        objective=group["objective"] if metric.has_curve and not is_plain_value else None,
+        over=players if metric.is_over_players else None,
+        measure=measure,
+        labels=GroupLabels.from_row(group),
+        settings=settings,
+        cells={frozenset([group["fingerprint"]]): GridCell()},
+    )

@@ -1,0 +1,161 @@
+"""Format the agreement of two runs for people: a table of the metrics, and one of the orders."""
+
+import math
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import groupby
+from typing import NamedTuple
+
+from ...analysis.report.tables import Table, format_number
+from .agreement import GAME_LABEL_COLUMNS, SIMILARITY_HEADERS, Agreement
+from .drift import VARIABLE_COLUMNS
+from .names import DriftNames
+
+ORDER_SIMILARITIES = tuple(name for name in SIMILARITY_HEADERS if name != "iou")
+"""The IoU ends at the flip of a curve, so it belongs to a metric."""
+METRIC_COLUMNS = ("judge", "curve_masking", "against_curve_masking")
+HASH_LENGTH = 8
+
+
+class _Line(NamedTuple):
+    """The cells that name a row of a table, its objective, and the cells of its values."""
+
+    names: tuple[str, ...]
+    objective: str
+    values: tuple[str, ...]
+
+
+def build_agreement_tables(agreements: Sequence[Agreement], names: DriftNames) -> list[Table]:
+    """Return the differences of each metric, and the similarities of each method's orders.
+
+    A label has a column if it differs between the rows. If it differs only between the runs, the
+    title of the first table states it.
+    """
+    labels = _select_informative_labels(agreements)
+    varying = [x for x in labels if len({own.labels[x] for own in agreements}) > 1]
+    constants = "; ".join(
+        f"{label.replace('_', ' ')}: {_format_label(agreements[0], label, names)}"
+        for label in labels
+        if label not in varying
+    )
+    differences = _build_difference_table(agreements, varying, names)
+    order_labels = [label for label in varying if label not in METRIC_COLUMNS]
+    return [
+        replace(differences, title=differences.title + f" ({constants})" * bool(constants)),
+        _build_order_table(agreements, order_labels, names),
+    ]
+
+
+def format_for_terminal(table: Table) -> str:
+    """Lay out a table narrowly: headings are wrapped, and a metric stands above its methods."""
+    heads, rows = [head.replace(" ", "\n") for head in table.heads], table.rows
+    if heads[0] == "metric":
+        heads, rows = ["metric and method", *heads[2:]], []
+        for metric, own_rows in groupby(table.rows, lambda row: row[0]):
+            rows.append([metric, *[""] * (len(heads) - 1)])
+            rows += [[f"  {method}", *cells] for _, method, *cells in own_rows]
+    return replace(table, heads=heads, rows=rows).to_text()
+
+
+def describe_agreement(agreement: Agreement, names: DriftNames) -> str:
+    """Name the method and the metric of a summary."""
+    title = names.get_title(agreement.key)
+    order = "" if title.has_curve else f", {agreement.objective} order"
+    return f"{names.styles.format_title(agreement.method)}, {title.text}{order}"
+
+
+def _build_difference_table(
+    agreements: Sequence[Agreement], labels: Sequence[str], names: DriftNames
+) -> Table:
+    has_iou = any(not math.isnan(agreement.similarities["iou"]) for agreement in agreements)
+    lines = [
+        _Line(
+            (names.get_title(own.key).text, *_name_method(own, labels, names)),
+            own.objective,
+            (
+                *(str(own.n), _format_difference(own), format_number(own.largest, ".2e")),
+                *[format_number(own.similarities["iou"], ".3f")] * has_iou,
+            ),
+        )
+        for own in agreements
+    ]
+    lines.sort(key=lambda line: line.names)
+    heads = ["metric", *_list_name_heads(labels), "images", "difference", "largest"]
+    rows = _merge_objectives(lines, method_column=1)
+    return Table([*heads, *["IoU"] * has_iou], rows, "Differences of the metrics")
+
+
+def _build_order_table(
+    agreements: Sequence[Agreement], labels: Sequence[str], names: DriftNames
+) -> Table:
+    # All metrics score the same orders, which are shown once, for the most images.
+    fullest: dict[tuple[tuple[str, ...], str], Agreement] = {}
+    for own in sorted(agreements, key=lambda own: -own.n):
+        fullest.setdefault((_name_method(own, labels, names), own.objective), own)
+    lines = [
+        _Line(
+            *key,
+            (
+                *(format_number(own.similarities[name], ".3f") for name in ORDER_SIMILARITIES),
+                *(format_number(own.flips, ".3f"), f"{own.wrong}/{own.right}"),
+            ),
+        )
+        for key, own in sorted(fullest.items())
+    ]
+    heads = [*(SIMILARITY_HEADERS[name] for name in ORDER_SIMILARITIES), "flips", "now wrong/right"]
+    title = "Similarities of the orders (1 means identical), and changes of the prediction"
+    return Table([*_list_name_heads(labels), *heads], _merge_objectives(lines, 0), title)
+
+
+def _merge_objectives(lines: Sequence[_Line], method_column: int) -> list[list[str]]:
+    """Show equal lines of both objectives once. Of different lines, say which order each has."""
+    values_by_names: dict[tuple[str, ...], dict[tuple[str, ...], str]] = {}
+    for line in lines:
+        values_by_names.setdefault(line.names, {}).setdefault(line.values, line.objective)
+    rows = []
+    for names, objectives in values_by_names.items():
+        for values, objective in objectives.items():
+            rows.append([*names, *values])
+            rows[-1][method_column] += f", {objective} order" * (len(objectives) > 1)
+    return rows
+
+
+def _list_name_heads(labels: Sequence[str]) -> list[str]:
+    return ["method", *(label.replace("_", " ") for label in labels)]
+
+
+def _name_method(agreement: Agreement, labels: Sequence[str], names: DriftNames) -> tuple[str, ...]:
+    cells = (_format_label(agreement, label, names) for label in labels)
+    return names.styles.format_title(agreement.method), *cells
+
+
+def _format_label(agreement: Agreement, label: str, names: DriftNames) -> str:
+    value = agreement.labels[label] or "-"
+    if label == "against_method":
+        return names.styles.format_title(value)
+    return value[:HASH_LENGTH] if label.endswith("weights") else value
+
+
+def _format_difference(agreement: Agreement) -> str:
+    if math.isnan(agreement.difference):
+        return "-"
+    low, high = (format_number(bound, "+.2e") for bound in (agreement.low, agreement.high))
+    return f"{agreement.difference:+.2e} [{low}, {high}]"
+
+
+def _select_informative_labels(agreements: Sequence[Agreement]) -> list[str]:
+    """Return the labels that differ between summaries, and both labels where the runs differ.
+
+    The title of a metric already tells metrics and the maskings of their curves apart.
+    """
+    labels = [
+        label
+        for label in GAME_LABEL_COLUMNS
+        if label not in METRIC_COLUMNS and len({own.labels[label] for own in agreements}) > 1
+    ]
+    for column in VARIABLE_COLUMNS:
+        against_column = f"against_{column}"
+        if any(own.labels[against_column] != own.key[column] for own in agreements):
+            # `method` always has a column of its own.
+            labels += [against_column] if column == "method" else [column, against_column]
+    return list(dict.fromkeys(labels))
