@@ -71,6 +71,8 @@ def explain_unknown_setting(key: str, settings: Mapping[str, Any], plus: str = "
         prefix += f"{names[0]}."
         node = node[names.pop(0)]
     unknown_name = names[0]
+    if len(names) > 1 and unknown_name in node:
+        return _explain_single_value(f"{plus}{key}", f"{prefix}{unknown_name}")
     valid_names = [name for name in node if name != "_target_"]
     if prefix == "methods." and (CONF_DIR / "methods" / f"{unknown_name}.yaml").is_file():
         return UsageError(
@@ -86,6 +88,18 @@ def explain_unknown_setting(key: str, settings: Mapping[str, Any], plus: str = "
         return UsageError(f"{plus}{key}: There is no such setting. Use {alternatives}.")
     suggestion = suggest_names(unknown_name, valid_names)
     return UsageError(f"{plus}{prefix}{unknown_name}: There is no such setting. {suggestion}")
+
+
+def _explain_single_value(key: str, parent: str) -> UsageError:
+    """Build the error for a key below a setting that has a value instead of further settings."""
+    if parent == "cluster":
+        return UsageError(
+            f"{key}: This command starts no workers, so leave this setting out. Here, cluster "
+            "names an attribute of images that are not independent, as in cluster=label."
+        )
+    return UsageError(
+        f"{key}: There is no such setting. {parent} takes a single value, as in {parent}=<value>."
+    )
 
 
 def explain_missing_setting(key: str, settings: Mapping[str, Any]) -> UsageError:

@@ -140,8 +140,15 @@ def find_setting_kind(key: str, schema: type, settings: Mapping[str, Any]) -> Se
             return get_setting_kind(str | list[str])  # Such as `orders`, which is one path or many.
         node = node.get(name)
         if depth < len(names) and not isinstance(node, Mapping):
-            return SettingKind()
+            return None if _is_single_value(annotation) else SettingKind()
     return get_setting_kind(annotation)
+
+
+def _is_single_value(annotation: Any) -> bool:
+    """Check whether a setting of this type is a text or a number, and so has no settings."""
+    is_union = get_origin(annotation) in (Union, UnionType)
+    members = get_args(annotation) if is_union else (annotation,)
+    return all(member in (str, int, float, bool, type(None)) for member in members)
 
 
 def get_setting_kind(annotation: Any) -> SettingKind:

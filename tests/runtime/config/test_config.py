@@ -103,6 +103,10 @@ def compose_settings(*overrides: str, command: Command = evaluate.main) -> dict:
         ("cluster.actors=many", "cluster.actors='many': The value must be a whole number"),
         ("cluster.tries=null", "cluster.tries=null: This setting cannot be null"),
         ("lock.wait_s=soon", "lock.wait_s='soon': The value must be a number"),
+        (
+            "label_check.x=1",
+            "label_check.x: There is no such setting. label_check takes a single value",
+        ),
         ("+foo=1", "+foo: There is no such setting."),
         ("+engine.foo=1", "+engine.foo: There is no such setting. Use one of"),
         ("+lock.wait=1", "+lock.wait: There is no such setting. Use one of wait_s"),
@@ -120,6 +124,11 @@ def test_invalid_override_gives_one_line_error(override, message):
         compose_settings(override)
     assert message in str(caught.value) and "\n" not in str(caught.value)
     assert "undesirable_tables" not in str(caught.value)
+
+
+def test_aggregate_says_that_it_has_no_workers():
+    with pytest.raises(UsageError, match=r"cluster\.actors: This command starts no workers"):
+        aggregate.main.settings(["out=x", "cluster.actors=0"])
 
 
 def test_misspelt_setting_is_reported_before_missing_setting():
