@@ -45,9 +45,10 @@ def summarize_dataset(data: Shards, *, with_selection: bool = True) -> str:
     """
     survey = _Survey.take(data)
     settings = read_selection(data).format_settings() if with_selection else ""
-    count = f"{data.count_selected():,} " if settings and survey.is_counted else ""
+    is_counted = settings and survey.is_counted
+    images = _count(data.count_selected(), "image") if is_counted else "images"
     facts = [
-        ("selected", settings and f"{count}by {settings}"),
+        ("selected", settings and f"{images} ({settings})"),
         ("classes", _describe_classes(data, survey)),
         ("splits", _describe_splits(survey.source)),
         ("boxes", _describe_boxes(survey.source)),
@@ -148,18 +149,18 @@ def _describe_selection(data: Shards, coverage: Coverage, part: str | None) -> s
     settings = selection.format_settings()
     if not (settings or part):
         return ""
-    text = "all" if coverage.n_images is None else f"{coverage.n_images:,}"
+    text = "all images" if coverage.n_images is None else _count(coverage.n_images, "image")
     if settings:
-        text = f"{text} by {settings}".removeprefix("all ")
+        text = f"{text.removeprefix('all ')} ({settings})"
     if classes := coverage.describe_classes():
-        text += f", of {classes}"
+        text += f", covering {classes}"
     if part:
         text += f"; this run takes dataset.slice={part} of them"
     if not selection.is_sample or data.seed is not None:
         return text
     if selection.is_skewed(coverage):
         return f"{text} {format_assumption('the first images; dataset.seed=0 draws at random')}"
-    return f"{text} [default: the first images; dataset.seed=0 draws at random]"
+    return f"{text} [the first images by default; dataset.seed=0 draws at random]"
 
 
 def _count_classes(data: Shards, survey: _Survey) -> int | None:

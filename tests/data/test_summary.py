@@ -101,7 +101,7 @@ def test_a_folder_summary_lists_classes_splits_and_skipped_files(tmp_path):
     lines = summarize_dataset(Images(name="pets", path=str(tmp_path), split="train")).split("\n")
     assert lines[:5] == [
         "Dataset pets: 4 images in a folder",
-        "  selected: 3 by dataset.split=train",
+        "  selected: 3 images (dataset.split=train)",
         "  classes: 2 from the folder names (cat, dog); 1 image without a label",
         "  splits: train (3), val (1)",
         "  boxes: none found",

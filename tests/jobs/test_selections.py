@@ -102,7 +102,12 @@ def test_a_join_pools_two_splits_but_not_two_slices():
 @pytest.mark.parametrize(
     ("data", "words", "opening", "caveat"),
     [
-        ("pets", ["dataset.limit=4"], "of only 1 of 2 classes [ASSUMED", "of only 1 of 2 classes"),
+        (
+            "pets",
+            ["dataset.limit=4"],
+            "covering only 1 of 2 classes [ASSUMED",
+            "covering only 1 of 2 classes",
+        ),
         ("parted", [], "[ASSUMED: train and val are pooled", "the splits train and val; dataset"),
     ],
 )

@@ -68,10 +68,10 @@ def test_a_sound_run_states_its_facts_in_a_few_lines_without_an_alarm(sound_outp
     assert find_statement(sound_output).splitlines()[1:] == [
         "  input: shorter side resized to 64, bilinear, centre crop of 32 x 32, RGB, divided by "
         "255, mean 0.5, std 0.5 [given]",
-        "  explained: the predicted class [default: target]; saliency: the logit; occlusion: the "
-        "probability",
-        "  masking: 7 x 7 patches, set to 0 after the normalisation (the mean colour) [default: "
-        "players, masking]; scored by regions",
+        "  explained: the predicted class [default; change with target=]; saliency: the logit; "
+        "occlusion: the probability",
+        "  masking: 7 x 7 patches, set to 0 after the normalisation (the mean colour) [default; "
+        "change with players=, masking=]; scored by the area under the curves",
     ]
     assert "the weights pets.pth [given]; a softmax over 2 classes" in sound_output
     assert "ASSUMED" not in sound_output

@@ -138,12 +138,12 @@ class UsedSelections(NamedTuple):
     is_one_command: bool = False
 
     def describe(self) -> str:
-        """Say how the images were chosen, as in "the first 8 images, of 3 of 5 classes"."""
+        """Say how the images were chosen, as in "the first 8 images, covering 3 of 5 classes"."""
         phrases = []
         for selection, coverage in self.coverages.items():
             classes = coverage.describe_classes()
             split = coverage.splits[0] if len(coverage.splits) == 1 else ""
-            details = [classes and f"of {classes}", split and f"all in the split {split}"]
+            details = [classes and f"covering {classes}", split and f"all in the split {split}"]
             phrases.append(", ".join(filter(None, [selection.describe(), *details])))
         if self.slices:
             phrases.append(
@@ -162,7 +162,7 @@ class UsedSelections(NamedTuple):
                 splits = join_words(coverage.splits)
                 caveats.append(f"pooled from the splits {splits}; dataset.split chooses one")
             if selection.is_skewed(coverage):
-                caveats.append(f"the first in the data set, of {coverage.describe_classes()}")
+                caveats.append(f"the first in the data set, covering {coverage.describe_classes()}")
         return caveats
 
     def describe_pooling(self, advice: str = LAST_ROWS_ADVICE) -> list[str]:

@@ -14,6 +14,8 @@ from ...studies.base.statement import describe_target
 from .comparison_groups import ScoredRows
 
 SUBSET_NOUNS = {"correct": "correctly classified images", "wrong": "misclassified images"}
+GENERIC_NAME = re.compile(r"(?i)(image|img|photo|picture|data|dataset)s?")
+"""Such a name of a data set says nothing, unless it tells several data sets apart."""
 
 
 class Subject(NamedTuple):
@@ -43,8 +45,10 @@ class Subject(NamedTuple):
         selections = stored_rows.selection_history.find_selections(
             fingerprints, lambda: stored_rows.get_image_names(np.unique(image_N))
         )
-        datasets = join_words([_name_dataset(str(key["dataset"])) for key in keys])
-        images = f"{format_count(n_images, SUBSET_NOUNS.get(subset, 'images'))} of {datasets}"
+        images = format_count(n_images, SUBSET_NOUNS.get(subset, "images"))
+        all_datasets = {str(key["dataset"]) for key in scored_rows.keys}
+        if len(all_datasets) > 1 or not all(map(GENERIC_NAME.fullmatch, all_datasets)):
+            images += f" of {join_words([_name_dataset(str(key['dataset'])) for key in keys])}"
         if list_join_gaps(scored_rows.stored_rows.run):
             images += " (incomplete)"
         attribute, _, value = subset.rpartition(":")
@@ -73,5 +77,4 @@ def format_image_range(counts: Sequence[int]) -> str:
 
 
 def _name_dataset(name: str) -> str:
-    is_generic = re.fullmatch(r"(?i)(image|img|photo|picture|data|dataset)s?", name)
-    return f"the data set {name}" if is_generic else name
+    return f"the data set named {name}" if GENERIC_NAME.fullmatch(name) else name

@@ -44,14 +44,14 @@ def list_results(aggregate: CurvesAggregate, grid: MetricGrid) -> list[NamedResu
 
 def state_table(aggregate: CurvesAggregate, grid: MetricGrid) -> Statement:
     """Collect the facts of a table, beginning with its images."""
-    statement = state_results(list_results(aggregate, grid))
+    statement = state_results(list_results(aggregate, grid), (), aggregate.styles.format_title)
     return replace(statement, facts={"images": _state_images(grid), **statement.facts})
 
 
 def format_statement(aggregate: CurvesAggregate, grid: MetricGrid) -> str:
     """Return the facts of a table in the lines with which its run has begun."""
-    statement = state_table(aggregate, grid)
-    return f"Images: {statement.facts['images'].text}\n{statement.format_text()}"
+    statement = state_results(list_results(aggregate, grid))
+    return f"Images: {_state_images(grid).text}\n{statement.format_text()}"
 
 
 def draw_input(

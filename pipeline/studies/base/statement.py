@@ -5,7 +5,8 @@ from the stored rows. The lines on the images are those of `data.summary.state_i
 """
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -36,6 +37,12 @@ FILLS = {
 DECODING_FACTS = ("orientation", "window")
 GEOMETRY_FACTS = ("transform", "resize", "interpolation", "crop")
 VALUE_FACTS = tuple(name for name in INPUT_FACTS if name not in GEOMETRY_FACTS)
+SCORING_FACTS = ("metrics", "curve_points")
+CURVE_METRICS = {
+    "regions": "the area under the curves",
+    "pixel_steps": "the area under curves over pixels",
+}
+"""The words for the classes of metrics that many presets share, so that they name none of them."""
 RELEASED_WEIGHTS = ("hub", "default", "pickled")
 PREPROCESSING_PREFIX = "model.preprocessing."
 
@@ -74,7 +81,7 @@ class Statement:
         lines = {
             "input": steps,
             "explained": [*self.select("target", "methods", "orders"), *output],
-            "masking": self.select("players", "masking", "curve_masking", "metrics"),
+            "masking": self.select("players", "masking", "curve_masking", *SCORING_FACTS),
         }
         headline = f"Model {self.model}".rstrip() + f": {_format_facts(network)}" * bool(network)
         text = format_block(headline, [(title, _format_facts(x)) for title, x in lines.items()])
@@ -105,7 +112,11 @@ def state_work(settings: Mapping[str, Any], work: "Work") -> Statement:
     return state_results(results, work.classes.names)
 
 
-def state_results(results: Sequence[NamedResult], class_names: Sequence[str] = ()) -> Statement:
+def state_results(
+    results: Sequence[NamedResult],
+    class_names: Sequence[str] = (),
+    format_method: Callable[[str], str] = str,
+) -> Statement:
     """Collect the facts of results that share their model, their input and their target."""
     first, names, _ = results[0]
     facts = _state_network(first, str(names["model"])) | _state_decoding(first.stored.dataset)
@@ -117,7 +128,7 @@ def state_results(results: Sequence[NamedResult], class_names: Sequence[str] = (
     is_given = target != "prediction" or bool(first.stored.answer)
     text = describe_target(first.stored, class_names)
     facts["target"] = state_choice(target, text, "target", is_given=is_given)
-    facts["methods"] = _state_methods(results)
+    facts["methods"] = _state_methods(results, format_method)
     if orders := first.stored.orders:
         text = f"with the orders of {orders.get('model') or orders.get('run')}"
         facts["orders"] = state_choice(orders.get("run"), text, "orders")
@@ -128,6 +139,9 @@ def state_results(results: Sequence[NamedResult], class_names: Sequence[str] = (
         text = f"in the curves {join_words([describe_fill(x) for x in sorted(fills)], 'or')}"
         facts["curve_masking"] = state_choice(sorted(fills), text, "masking@curve_masking")
     facts["metrics"] = _state_metrics(results)
+    if points := sorted({x for own, *_ in results if (x := own.metric.curve_points)}):
+        text = f"longer curves are estimated from about {' or '.join(map(str, points))} points"
+        facts["curve_points"] = state_choice(points, text, "curve_points")
     return Statement(str(names["model"]), facts)
 
 
@@ -221,12 +235,12 @@ def _state_decoding(dataset: Mapping[str, Any]) -> dict[str, Fact]:
     return facts
 
 
-def _state_methods(results: Sequence[NamedResult]) -> Fact:
+def _state_methods(results: Sequence[NamedResult], format_method: Callable[[str], str]) -> Fact:
     """Say which output of the model each method explains."""
     outputs = {x.method.name: x.stored.get_explained_output(x.fingerprint) for x, *_ in results}
     by_output: dict[str, list[str]] = {}
     for method, output in outputs.items():
-        by_output.setdefault(output, []).append(method)
+        by_output.setdefault(output, []).append(format_method(method))
     clauses = [f"{', '.join(own)}: {EXPLAINED_OUTPUTS[x]}" for x, own in by_output.items()]
     return Fact(value=outputs, text="; ".join(clauses), source="recorded", origin="the methods")
 
@@ -236,11 +250,17 @@ def _state_metrics(results: Sequence[NamedResult]) -> Fact:
     metrics: dict[str, None] = {}
     for description, names, _ in results:
         listed, settings = description.stored.metric_list, description.metric.component.settings
-        name = listed["name"] if listed else str(names["judge"])
+        name = listed["name"] if listed else _describe_single_metric(str(names["judge"]))
         has_own = any(key.endswith("masking") and value for key, value in settings.items())
         metrics[name + " (with its own masking)" * has_own] = None
     text = f"scored by {', '.join(metrics)}"
     return Fact(value=list(metrics), text=text, source="recorded", origin="the metrics")
+
+
+def _describe_single_metric(label: str) -> str:
+    """Describe the metric of `judge=`, whose rows record only its class and its settings."""
+    name = re.sub(r" at \d+ points$", "", label)
+    return CURVE_METRICS.get(name.partition("(")[0], name)
 
 
 def _format_facts(facts: Sequence[Fact]) -> str:
@@ -256,7 +276,7 @@ def _format_source(facts: Sequence[Fact]) -> str:
     if not settings or first.source == "unknown":  # No setting could replace such a fact.
         return ""
     if is_default(first):
-        return f"[default: {', '.join(settings)}]"
+        return f"[default; change with {', '.join(f'{name}=' for name in settings)}]"
     if not first.is_assumed:
         return "[given]" if first.source == "given" else f"[from {first.origin}]"
     keys = [x.removeprefix(PREPROCESSING_PREFIX) for x in settings]

@@ -144,7 +144,7 @@ def test_missing_slice_marks_the_results_until_it_arrives(completion):
     run_slices()
     join_runs("all", ["part-0"])
     with pytest.warns(UserWarning, match=r"dataset\.slice=1/2"):
-        assert "3 images of the data set photos (incomplete)" in load_comparison("all").protocol
+        assert "on 3 images (incomplete)" in load_comparison("all").protocol
     if completion == "run":
         run("all")
     else:
