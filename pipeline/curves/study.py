@@ -6,12 +6,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-import numpy as np
 import pyarrow as pa
 
-from ..analysis.report.content import MeanCurve, describe_estimates, mark_estimates
+from ..analysis.report.content import MeanCurve, describe_estimates
 from ..analysis.report.method_styles import STYLES_FILE_STEM
-from ..analysis.statistics import LABEL_COLUMNS, Band, build_typed_table
+from ..analysis.statistics import LABEL_COLUMNS, build_typed_table
 from ..attribution.metrics.direction import (
     get_declared_directions,
     get_direction_sign,
@@ -22,8 +21,7 @@ from ..core.components.limits import AUC_COLUMNS
 from ..core.storage import RunDir
 from ..core.system.counts import format_count
 from ..core.system.terminal import ProgressLines
-from ..inference.game import OBJECTIVES
-from ..studies.base import AggregationOptions, CellScore, Chart, Study, StudySummary
+from ..studies.base import AggregationOptions, CellScore, Study, StudySummary
 from ..studies.base.summary import FirstText, Panel
 from ..studies.base.titles import shorten_title
 from ..studies.base.work import build_methods
@@ -47,6 +45,7 @@ from .report.interactions import (
     build_interaction_rows,
     collect_interaction_numbers,
 )
+from .report.mean_curves import build_tracker_charts, list_main_curves
 from .report.metric_table import build_metric_tables
 from .report.pairs import (
     build_pair_panels,
@@ -55,6 +54,7 @@ from .report.pairs import (
 )
 from .report.protocol import describe_protocol
 from .report.section import build_section
+from .report.table_columns import TableColumns
 from .report.tables import (
     build_all_tables,
     format_terminal_text,
@@ -75,7 +75,6 @@ CURVES_SCHEMA = pa.schema(
         *((name, pa.bool_()) for name in ("is_estimate", "is_coarse")),
     ]
 )
-CHART_QUANTITIES = ("probability", "top1")
 
 
 def summarize_curves(
@@ -92,6 +91,7 @@ def summarize_curves(
     else:
         aggregate = aggregate_curves(run, options)
     views = build_views(aggregate)
+    columns = TableColumns(aggregate, views.metric_tables.values())
     tables = {**build_all_tables(views), **views.pair_tables}
     numbers, directions = _collect_tracked_numbers(aggregate)
     extra_files: dict[str, pa.Table | None] = {"curves": build_curves_table(aggregate)}
@@ -122,7 +122,10 @@ def summarize_curves(
             build_tracker_samples, aggregate.stored_rows, aggregate.names, options.plugins
         ),
         build_panels=partial(_build_panels, views, options),
-        charts=[*build_charts(aggregate), *build_interaction_charts(aggregate)],
+        charts=[
+            *build_tracker_charts(aggregate, columns),
+            *build_interaction_charts(aggregate, columns),
+        ],
         numbers=numbers | collect_interaction_numbers(aggregate) | collect_pair_numbers(aggregate),
         extra_files=extra_files,
         directions=directions,
@@ -145,7 +148,7 @@ def _collect_texts(views: ResultViews) -> dict[str, str]:
     texts |= {"edits": format_edits(aggregate.edits), "maskings/leads": " ".join(views.leads)}
     texts |= describe_pair_summaries(aggregate)
     texts["curves/estimates"] = describe_estimates(
-        [curve for group in aggregate.groups for curve in _list_main_curves(group)]
+        [curve for group in aggregate.groups for curve in list_main_curves(group)]
     )
     texts["curves/magnitudes"] = list_marked_curves(aggregate)
     texts |= {f"{name}/verdict": " ".join(view.paragraphs) for name, view in views.sweeps.items()}
@@ -225,51 +228,6 @@ def build_curves_table(aggregate: CurvesAggregate) -> pa.Table:
             labels["seeds"] = 1
         tables += [_build_curve_table(curve, labels) for curve in group.iter_mean_curves()]
     return pa.concat_tables(tables)
-
-
-def build_charts(aggregate: CurvesAggregate) -> list[Chart]:
-    """Build a tracker's charts of mean curves, one for each objective and quantity."""
-    charts = []
-    for objective in OBJECTIVES:
-        groups = [
-            group
-            for group in aggregate.groups
-            if group.summary["objective"] == objective and group.summary["n"]
-            if not all(np.isnan(band.mean_G).all() for band in group.curves.values())
-        ]
-        if not groups:
-            continue
-        for quantity in CHART_QUANTITIES:
-            chart = Chart(
-                name=objective,
-                quantity=quantity,
-                axis="fraction",
-                x_G=groups[0].fraction_G,
-                lines={
-                    group.name.title: _blank_undrawn_points(group, quantity) for group in groups
-                },
-                legend={
-                    group.name.title: mark_estimates(
-                        aggregate.styles.format_title(group.name.title), _list_main_curves(group)
-                    )
-                    for group in groups
-                },
-            )
-            charts.append(chart)
-    return charts
-
-
-def _list_main_curves(group: GroupSummary) -> list[MeanCurve]:
-    """Return the curves of all of a group's images."""
-    return [x for x in group.iter_mean_curves() if x.subset == group.summary["subset"]]
-
-
-def _blank_undrawn_points(group: GroupSummary, quantity: str) -> Band:
-    """Return a group's curve on the whole grid, with NaN between the points of a coarse curve."""
-    if (shown := group.coarse_points.get(group.summary["subset"])) is None:
-        return group.curves[quantity]
-    is_shown_G = np.isin(np.arange(len(group.fraction_G)), shown)
-    return group.curves[quantity].map(lambda values_G: np.where(is_shown_G, values_G, np.nan))
 
 
 def _build_panels(

@@ -58,7 +58,7 @@ def test_small_consistent_lead_wins_despite_overlapping_intervals(tmp_path):
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
     html = study.build_section(0).html
     assert "<b>a</b> is better than b and c" in html and "0.020 [0.020, 0.020]" in html
-    assert html.count('<tr class="best"><td') == 1 and "≈</span>" not in html
+    assert html.count("<td><b>") == 1 and "<td><u>" not in html
 
 
 def test_insignificant_lead_is_reported_as_a_tie(tmp_path):
@@ -70,7 +70,7 @@ def test_insignificant_lead_is_reported_as_a_tie(tmp_path):
     assert rival.low <= 0 <= rival.high and read_marks(run)[rival.title] == "tie"
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
     html = study.build_section(0).html
-    assert "cannot be told apart from" in html and html.count("≈</span>") == 1
+    assert "cannot be told apart from" in html and html.count("<td><u>") == 1
     assert (
         f"About {best_method.round_to_two_digits(rival.more_images):,} more images would settle it."
         in html

@@ -58,7 +58,9 @@ def test_tables_and_charts_have_the_note_and_keep_their_columns(tmp_path, rival,
     assert ("‡ Deletion. " in summary.tables["toys"].note) == is_marked
     assert ("curves/magnitudes" in summary.texts) == is_marked
     html = str(summary.build_section(0).html)
-    for start in ('data-chart="curves"', 'id="areas-title"', "<h2>Toys"):
+    charts = summary.build_section(0).charts
+    assert [chart.heading.endswith("‡") for chart in charts] == [is_marked] * 4
+    for start in ('id="verdicts"', "<h2>Toys"):
         assert (SENTENCE in html[html.index(start) :].partition("</section>")[0]) == is_marked
 
 

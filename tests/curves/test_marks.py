@@ -52,7 +52,6 @@ def read_winners(summary):
         assert re.findall(r"^(\w+) & \\textbf", files["tex"], re.MULTILINE) == winners
         assert re.findall(r"^\| (\w+) \| \*\*", files["md"], re.MULTILINE) == winners
     assert re.findall(r"^(\w+) .*\]\*", summary.main_result, re.MULTILINE) == winners
-    assert re.findall(r'<tr class="best"><td>(\w+)', html) == winners
     assert re.findall(r"<tr><td>(\w+)<td><b>", html) == winners
     assert set(re.findall(r"For insertion, <b>(\w+)", html)) <= set(winners)
     tracked = summary.build_panels(0)["results/table"].rows

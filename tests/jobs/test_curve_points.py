@@ -154,7 +154,7 @@ def test_sweeps_joins_and_nights_have_estimated_curves(outputs):
     def count_estimates(out):
         points = load_comparison(out, plugins=["tests"]).curves.to_pandas()
         assert points.equals(pq.read_table(f"{out}/curves.parquet").to_pandas())
-        assert '"mark":" (coarse estimate)"' in Path(out, "report/index.html").read_text()
+        assert '"mark":"coarse estimate"' in Path(out, "report/index.html").read_text()
         return points.query("is_estimate")["fingerprint"].nunique()
 
     settings = ("methods=[saliency]", "metrics=[regions,sparseness]", "players.grid=4", POINTS)

@@ -1,8 +1,9 @@
 """The data that studies hand to the report: sections, mean curves and gallery entries."""
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 import numpy as np
 import pyarrow as pa
@@ -37,6 +38,16 @@ class GroupName:
         return f"{self.method}, {self.variant}" if self.variant else self.method
 
 
+def shorten_title(title: str, labels: Sequence[str]) -> str:
+    """Remove labels from a title, for a context that already shows them.
+
+    Without the label `blur`, `gradcam, grid4, judged under blur` becomes `gradcam, grid4`.
+    """
+    for label in labels:
+        title = re.sub(rf", (judged under )?{re.escape(label)}(?=, |$)", "", title, count=1)
+    return title
+
+
 @dataclass(frozen=True, kw_only=True)
 class MeanCurve:
     """One line of a chart: the mean of a quantity over images, with its confidence interval.
@@ -66,11 +77,51 @@ class MeanCurve:
     is_coarse: bool = False
 
 
+class ChartLine(NamedTuple):
+    """A method's curves for all subsets and quantities. A reader can switch on a hidden line."""
+
+    name: str
+    curves: Sequence[MeanCurve]
+    is_shown: bool = True
+
+
+@dataclass(frozen=True, kw_only=True)
+class CurveChart:
+    """The mean curves of one metric and one objective.
+
+    Attributes:
+        heading: The heading of the metric's column in the main table.
+        quantity: The quantity that the metric measures, which the chart shows first if it can.
+    """
+
+    heading: str
+    objective: str
+    quantity: str
+    lines: Sequence[ChartLine]
+
+    @property
+    def curves(self) -> list[MeanCurve]:
+        """The curves of all lines, subsets and quantities."""
+        return [curve for line in self.lines for curve in line.curves]
+
+    def select_first_curves(self) -> Self:
+        """Keep what the report shows at first, for a figure that has no controls."""
+        first = min(self.curves, key=lambda curve: curve.quantity != self.quantity)
+        lines = [
+            ChartLine(line.name, [curve])
+            for line in self.lines
+            for curve in line.curves
+            if line.is_shown and (curve.quantity, curve.subset) == (first.quantity, first.subset)
+        ]
+        return replace(self, quantity=first.quantity, lines=lines)
+
+
 def mark_estimates(title: str, curves: Sequence[MeanCurve]) -> str:
     """Add to the title of a line or a chart whether any of its curves is estimated or coarse."""
     if any(curve.is_coarse for curve in curves):
         return f"{title} (coarse estimate)"
-    return f"{title} (estimate)" if any(curve.is_estimate for curve in curves) else title
+    needs_mark = "estimated" not in title and any(curve.is_estimate for curve in curves)
+    return f"{title} (estimate)" if needs_mark else title
 
 
 def describe_estimates(curves: Sequence[MeanCurve]) -> str:
@@ -149,8 +200,9 @@ class Section:
         datasets: The datasets that the page's heading lists.
         run: The section's rows. The page lists their failures and their provenance.
         failed_rows: The image, `method` and `error` of those failures, if they are already read.
-        curves: The lines of the interactive chart.
-        methods: The `name` to display and the `colour` of each method, by its title.
+        charts: The interactive charts. `data-curves` in the HTML lists their positions here.
+        methods: The `name` to display and the `colour` of each method, by its title. The titles
+            with a `choice` are offered under that name by the gallery's filter.
         n_images: The number of images in the run, including images that the gallery omits.
         n_mistakes: The number of misclassified images in the run.
         gallery_entries: The first images of the run. They may be built lazily.
@@ -162,7 +214,7 @@ class Section:
     models: Sequence[str]
     datasets: Sequence[str]
     run: RunDir | None = None
-    curves: Sequence[MeanCurve] = ()
+    charts: Sequence[CurveChart] = ()
     methods: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     n_images: int = 0
     n_mistakes: int = 0
@@ -170,3 +222,8 @@ class Section:
     image_groups: Mapping[str, Sequence[str]] = field(default_factory=dict)
     show_first: bool = False
     failed_rows: pa.Table | None = None
+
+    @property
+    def curves(self) -> list[MeanCurve]:
+        """The curves of all charts."""
+        return [curve for chart in self.charts for curve in chart.curves]

@@ -23,7 +23,8 @@ from ...core.system.failures import group_failure_reasons
 from ..statistics import IMAGE_COLUMNS
 from . import figures
 from .bundle import bundle_scripts, read_style_sheets, read_uplot_script
-from .content import GalleryEntry, MeanCurve, Section, mark_estimates
+from .content import CurveChart, GalleryEntry, MeanCurve, Section
+from .glossary import select_glossary
 from .provenance import collect_provenance
 from .templates import render_template
 
@@ -64,7 +65,9 @@ def write_report(
         notes=notes,
         sections=[section.html for section in ordered_sections],
         n_mistakes=max([n_listed_mistakes, *(section.n_mistakes for section in sections)]),
-        has_labels=any(image["right"] is not None for image in index),
+        explains_other_classes=any(image["mistaken"] for image in index),
+        glossary=select_glossary(section.html for section in sections),
+        has_charts=any(section.charts for section in sections),
         n_images=n_images,
         has_rows=bool(row_sets),
         failures=[group for section in sections for group in group_failures(section)],
@@ -161,9 +164,9 @@ def _build_index_entry(entry: GalleryEntry, chunk_number: int, position: int) ->
 def _build_page_data(
     sections: Sequence[Section], index: list[dict[str, Any]], n_images: int, confidence: float
 ) -> dict[str, Any]:
-    """Return the curves, image index and colours that the page's scripts read as `pageData`."""
+    """Return the charts, image index and colours that the page's scripts read as `pageData`."""
     return {
-        "curves": [_curve_to_dict(curve) for section in sections for curve in section.curves],
+        "charts": [_chart_to_dict(chart) for section in sections for chart in section.charts],
         "index": index,
         "colours": figures.COLOURS,
         "methods": {
@@ -179,18 +182,29 @@ def _build_page_data(
     }
 
 
+def _chart_to_dict(chart: CurveChart) -> dict[str, Any]:
+    """Return a chart as JSON-compatible values, with an entry for each curve of each line."""
+    curves = [
+        {"name": line.name, "show": line.is_shown, **_curve_to_dict(curve)}
+        for line in chart.lines
+        for curve in line.curves
+    ]
+    return {
+        "heading": chart.heading,
+        "objective": chart.objective,
+        "quantity": chart.quantity,
+        "curves": curves,
+    }
+
+
 def _curve_to_dict(curve: MeanCurve) -> dict[str, Any]:
     """Return a mean curve as JSON-compatible values, rounded to four decimals."""
     return {
         "title": curve.name.title,
-        "method": curve.name.method,
-        "variant": curve.name.variant,
-        "labels": dict(curve.labels),
-        "objective": curve.objective,
         "n": curve.n,
         "quantity": curve.quantity,
         "subset": curve.subset,
-        "mark": mark_estimates("", [curve]),
+        "mark": "coarse estimate" if curve.is_coarse else "estimate" * curve.is_estimate,
         "x": curve.x_G.round(4).tolist(),
         **curve.band.to_chart_data(),
     }

@@ -21,7 +21,7 @@ from ...core.storage import Storage
 from ...errors import UsageError
 from ..statistics import LABEL_COLUMNS, Band
 from . import figures
-from .content import GroupName, MeanCurve, mark_estimates
+from .content import ChartLine, CurveChart, GroupName, MeanCurve, mark_estimates, shorten_title
 from .file_names import slugify_distinctly
 from .method_styles import MethodStyles
 
@@ -64,8 +64,8 @@ METADATA_WITHOUT_DATE = {
 }
 LEGEND_CHARACTERS_PER_INCH = 14
 LEGEND_ROW_HEIGHT_INCHES = 0.15
-
-LineStyles = Mapping[GroupName, dict[str, Any]]
+MAX_STRONG_BANDS = 5
+"""A panel with more lines draws their intervals fainter, so that no band hides a line."""
 
 
 def load_mean_curves(run: Storage) -> list[MeanCurve]:
@@ -161,21 +161,25 @@ def draw_paper_figures(
         groups.setdefault((labels, curve.quantity), []).append(curve)
     label_sets = list(dict.fromkeys(labels for labels, _ in groups))
     slugs = slugify_distinctly(" ".join(labels) for labels in label_sets)
-    names = list(dict.fromkeys(curve.name for curve in curves))
     method_styles = method_styles or MethodStyles()
-    styles = {
-        name: style | {"label": figures.escape_math(method_styles.format_title(name.title))}
-        for name, style in zip(names, method_styles.assign_line_styles(names), strict=True)
-    }
     for (labels, quantity), group in groups.items():
         prefix = f"{slugs[label_sets.index(labels)]}_" if len(slugs) > 1 else ""
-        curves_by_objective = _group_by_objective(group)
-        for objective, objective_curves in curves_by_objective.items():
-            figure = _draw_figure({objective: objective_curves}, quantity, styles, single)
-            yield f"{prefix}{objective}_{quantity}_single", figure
-        if len(curves_by_objective) > 1:
-            figure = _draw_figure(curves_by_objective, quantity, styles, double)
-            yield f"{prefix}{quantity}_double", figure
+        charts = []
+        for objective in PIXEL_ACTIONS:
+            own = (curve for curve in group if curve.objective == objective)
+            if lines := [_name_line(curve, labels, method_styles) for curve in own]:
+                names = {"heading": objective, "objective": objective, "quantity": quantity}
+                charts.append(CurveChart(**names, lines=lines))
+        for chart in charts:
+            figure = draw_charts([chart], single, method_styles, charts)
+            yield f"{prefix}{chart.objective}_{quantity}_single", figure
+        if len(charts) > 1:
+            yield f"{prefix}{quantity}_double", draw_charts(charts, double, method_styles)
+
+
+def _name_line(curve: MeanCurve, labels: Sequence[str], styles: MethodStyles) -> ChartLine:
+    """Name a curve without the labels that its whole figure shares."""
+    return ChartLine(styles.format_title(shorten_title(curve.name.title, labels)), [curve])
 
 
 def render_figure_files(
@@ -192,49 +196,52 @@ def render_figure_files(
         yield extension, buffer.getvalue()
 
 
-def _group_by_objective(curves: Sequence[MeanCurve]) -> dict[str, list[MeanCurve]]:
-    """Group curves by objective, insertion first. An objective without curves is omitted."""
-    groups = {
-        objective: [curve for curve in curves if curve.objective == objective]
-        for objective in PIXEL_ACTIONS
-    }
-    return {objective: group for objective, group in groups.items() if group}
-
-
-def _draw_figure(
-    curves_by_objective: Mapping[str, Sequence[MeanCurve]],
-    quantity: str,
-    styles: LineStyles,
+def draw_charts(
+    charts: Sequence[CurveChart],
     width_inches: float,
+    method_styles: MethodStyles,
+    related_charts: Sequence[CurveChart] = (),
 ) -> Figure:
-    """Draw one panel for each objective, with a shared legend below the panels."""
+    """Draw a panel for each chart, whose lines have one curve each, above a shared legend.
+
+    A method has the same line style in all figures that share their `related_charts`.
+    """
+    styles = _assign_styles(related_charts or charts, method_styles)
     with matplotlib.rc_context(PAPER_STYLE):
-        n_panels = len(curves_by_objective)
-        height_inches = 0.72 * width_inches / n_panels
+        height_inches = 0.72 * width_inches / len(charts)
         figure = Figure(figsize=(width_inches, height_inches), layout="constrained")
-        panels = figure.subplots(1, n_panels, sharey=True, squeeze=False)[0]
+        panels = figure.subplots(1, len(charts), sharey=True, squeeze=False)[0]
         lines: dict[str, Artist] = {}
-        for panel, (objective, curves) in zip(panels, curves_by_objective.items(), strict=True):
-            lines |= _draw_panel(panel, objective, curves, styles)
-        panels[0].set_ylabel(Y_LABELS[quantity])
+        for panel, chart in zip(panels, charts, strict=True):
+            lines |= _draw_panel(panel, chart, styles)
+        panels[0].set_ylabel(Y_LABELS[charts[0].quantity])
         _add_legend(figure, lines, width_inches)
     return figure
 
 
+def _assign_styles(
+    charts: Sequence[CurveChart], method_styles: MethodStyles
+) -> dict[GroupName, dict[str, Any]]:
+    names = list(dict.fromkeys(curve.name for chart in charts for curve in chart.curves))
+    return dict(zip(names, method_styles.assign_line_styles(names), strict=True))
+
+
 def _draw_panel(
-    panel: Axes, objective: str, curves: Sequence[MeanCurve], styles: LineStyles
+    panel: Axes, chart: CurveChart, styles: Mapping[GroupName, dict[str, Any]]
 ) -> dict[str, Artist]:
     """Plot curves with their intervals, and return the lines by title for the legend."""
     lines: dict[str, Artist] = {}
-    for curve in curves:
-        style: dict[str, Any] = styles[curve.name] | {"markersize": 2.5}
+    alpha = 0.15 if len(chart.lines) <= MAX_STRONG_BANDS else 0.05
+    for name, (curve,), _ in chart.lines:
+        style = styles[curve.name] | {"markersize": 2.5, "label": figures.escape_math(name)}
         band = curve.band
         (lines[curve.name.title],) = panel.plot(curve.x_G, band.mean_G, lw=1.1, **style)
         panel.fill_between(
-            curve.x_G, band.low_G, band.high_G, color=style["color"], alpha=0.15, lw=0
+            curve.x_G, band.low_G, band.high_G, color=style["color"], alpha=alpha, lw=0
         )
-    title = mark_estimates(objective, curves)
-    panel.set(xlabel=f"fraction of pixels {PIXEL_ACTIONS[objective]}", xlim=(0, 1), title=title)
+    title = figures.escape_math(mark_estimates(chart.heading, chart.curves))
+    x_label = f"fraction of pixels {PIXEL_ACTIONS[chart.objective]}"
+    panel.set(xlabel=x_label, xlim=(0, 1), title=title)
     panel.grid(alpha=0.25, lw=0.4)
     return lines
 

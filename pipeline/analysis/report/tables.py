@@ -127,6 +127,13 @@ class Table:
     subject: str = ""
     note: str = ""
 
+    def drop_empty_cells(self) -> "Table":
+        """Drop the columns of dashes, and the rows that have only dashes after their name."""
+        rows = [row for row in self.rows if set(row[1:]) - {"-"}]
+        kept = [i for i in range(len(self.heads)) if any(row[i] != "-" for row in rows)]
+        heads = [self.heads[i] for i in kept]
+        return replace(self, heads=heads, rows=[[row[i] for i in kept] for row in rows])
+
     def to_text(self) -> str:
         """Return the title and the aligned columns, for the terminal."""
         body = format_text_table(self.heads, self.rows)

@@ -25,6 +25,7 @@ class Rival:
     """The comparison of the best method with one other method.
 
     Attributes:
+        full_title: The title of its group, of which `title` leaves out the shared labels.
         difference: The best method's mean lead. It is positive for either direction of the metric.
         low: The lower bound of the lead. Both bounds are NaN if there are too few images.
         n_worse: The number of images on which the other method is worse.
@@ -35,6 +36,7 @@ class Rival:
     """
 
     title: str
+    full_title: str
     difference: float
     low: float
     high: float
@@ -57,6 +59,7 @@ class BestMethod:
     Attributes:
         group_label: The labels that distinguish this group from others, or an empty string.
         measure: The name of the quantity by which the methods are compared.
+        full_title: The title of its group, of which `title` leaves out the shared labels.
         too_few_note: A phrase that explains that the sample is too small for any conclusion, or an
             empty string if it is large enough.
         rivals: The other methods, with the closest first.
@@ -69,6 +72,7 @@ class BestMethod:
     group_label: str
     measure: str
     title: str
+    full_title: str
     too_few_note: str
     rivals: Sequence[Rival]
     has_untested: bool
@@ -203,6 +207,7 @@ def _build_best_method(
         group_label=format_labels(labels),
         measure=group.labels.measure if quantity == "value" else quantity,
         title=shorten_title(rows[0]["against"], shown),
+        full_title=rows[0]["against"],
         too_few_note=_format_too_few_note(rows, confidence),
         rivals=[_build_rival(row, shorten_title(row["method"], shown)) for row in rows],
         has_untested=len(rows) < len(group.members) - 1,
@@ -219,6 +224,7 @@ def _build_rival(row: Row, title: str) -> Rival:
         lead, low, high = -lead, -high, -low
     return Rival(
         title=title,
+        full_title=row["method"],
         difference=lead,
         low=low,
         high=high,

@@ -5,7 +5,7 @@ of a tile, so they must match on both sides.
 """
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypedDict
 
 import numpy as np
@@ -48,10 +48,20 @@ SearchFields = dict[str, str | BestRegion | None]
 
 
 class OrderGallery(Gallery):
-    """Gives each row its `StoredMetric` as "metric", without which an order cannot be drawn."""
+    """Gives each row its `StoredMetric` as "metric", without which an order cannot be drawn.
 
-    def __init__(self, run: RunDir, names: Mapping[str, GroupName], plugins: Sequence[str]):
+    `name_column` returns the title of the main table's column for a fingerprint and an objective.
+    """
+
+    def __init__(
+        self,
+        run: RunDir,
+        names: Mapping[str, GroupName],
+        plugins: Sequence[str],
+        name_column: Callable[[str, str], str] = lambda fingerprint, objective: "",
+    ):
         super().__init__(run, names, plugins)
+        self._name_column = name_column
         self._all_settings = keep_distinct_settings(run.read_stored_settings())
         self._metrics: dict[str, StoredMetric] = {}
 
@@ -62,7 +72,9 @@ class OrderGallery(Gallery):
                 self._all_settings, {fingerprint: row["judge"]}, self._plugins
             )
             self._metrics[fingerprint] = settings[fingerprint].metric
-        return super()._add_display_columns(row) | {"metric": self._metrics[fingerprint]}
+        column = self._name_column(fingerprint, row["objective"])
+        named_row = super()._add_display_columns(row)
+        return named_row | {"metric": self._metrics[fingerprint], "column": column}
 
 
 def build_tiles(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[Mapping[str, Any]]:
@@ -190,7 +202,7 @@ def format_caption(row: GalleryRow) -> str:
             return f"the class never becomes the prediction ({hidden})"
         return f"{details['phase_b']} players of phase B support the class ({hidden})"
     if not curve_follows_order(row):
-        return f"{row['measure']} {row['value']:.3f}"
+        return f"{'value' if row.get('column') else row['measure']} {row['value']:.3f}"
     if row["auc_probability"] is None:  # The model has a scalar output.
         return f"output {row['log_odds'][0]:.3g} to {row['log_odds'][-1]:.3g}"
     auc = f"AUC {row['auc_probability']:.3f}"
@@ -212,6 +224,7 @@ def _encode_row(row: GalleryRow, reader: RunImageReader) -> dict[str, Any]:
         "title": row["title"],
         "method": row["method"],
         "objective": row["objective"],
+        "column": row["column"],
         "n": row["n_players"],
         "caption": format_caption(row),
         "summary": _summarize_flip(row) if follows_order else None,

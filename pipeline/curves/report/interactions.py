@@ -16,6 +16,7 @@ from ...studies.base.summary import Panel
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.interactions import InteractionShare, InteractionSummary
 from .image_figure import ThumbnailDrawer
+from .table_columns import TableColumns
 
 REAL_CURVE_TITLE = "real curve"
 OWN_CURVE_TITLE = "own values alone"
@@ -25,6 +26,7 @@ class InteractionView(NamedTuple):
     """What section.html shows of one summary. `chart` and `cards` are JSON for interactions.js."""
 
     name: str
+    setup: str
     summary: InteractionSummary
     chart: str
     cards: str
@@ -36,11 +38,19 @@ def list_example_images(aggregate: CurvesAggregate) -> list[tuple[str, ...]]:
     return [image for summary in aggregate.interactions for image in summary.examples]
 
 
-def build_interaction_views(aggregate: CurvesAggregate, gallery: Gallery) -> list[InteractionView]:
+def _name_summaries(
+    aggregate: CurvesAggregate, columns: TableColumns
+) -> Iterator[tuple[str, InteractionSummary]]:
+    names = columns.name_distinctly([summary.fingerprint for summary in aggregate.interactions])
+    return zip(names, aggregate.interactions, strict=True)
+
+
+def build_interaction_views(
+    aggregate: CurvesAggregate, columns: TableColumns, gallery: Gallery
+) -> list[InteractionView]:
     """Return what section.html shows of each method and objective with interactions."""
     views = []
-    for summary in aggregate.interactions:
-        name = aggregate.styles.format_title(summary.name.title)
+    for name, summary in _name_summaries(aggregate, columns):
         format_class = _get_class_formatter(summary, gallery)
         class_rows = [
             [format_class(target), share.text, f"{share.gain:.1f}", str(share.n)]
@@ -52,8 +62,9 @@ def build_interaction_views(aggregate: CurvesAggregate, gallery: Gallery) -> lis
         ]
         cards = {"method": summary.name.title, "objective": summary.objective, "images": examples}
         chart = _encode_chart(summary, name)
-        classes = Table(["class", "share", "mean gain", "images"], class_rows)
-        views.append(InteractionView(name, summary, chart, json.dumps(cards), classes))
+        classes = Table(["class", "share of interactions", "mean gain", "images"], class_rows)
+        setup = columns.find_group(summary.fingerprint).setup
+        views.append(InteractionView(name, setup, summary, chart, json.dumps(cards), classes))
     return views
 
 
@@ -66,14 +77,17 @@ def build_interaction_rows(aggregate: CurvesAggregate) -> list[Record]:
     ]
 
 
-def build_interaction_charts(aggregate: CurvesAggregate) -> list[Chart]:
+def build_interaction_charts(aggregate: CurvesAggregate, columns: TableColumns) -> list[Chart]:
     """Build a tracker's chart of the real and the additive curves, for each objective."""
     charts: dict[tuple[str, str], dict[str, Band]] = {}
-    for summary in aggregate.interactions:
+    legend = {}
+    for name, summary in _name_summaries(aggregate, columns):
         lines = charts.setdefault((summary.objective, summary.quantity), {})
-        name = aggregate.styles.format_title(summary.name.title)
-        lines[f"{name}, {REAL_CURVE_TITLE}"] = summary.real_curve
-        lines[f"{name}, {OWN_CURVE_TITLE}"] = summary.own_curve
+        column = columns.find_group(summary.fingerprint)
+        key = aggregate.styles.format_title(summary.name.title)
+        for title, band in _get_curves(summary).items():
+            lines[f"{key}, {title}"] = band
+            legend[f"{key}, {title}"] = column.add_setup(f"{name}, {title}")
     return [
         Chart(
             name=f"{objective}_interactions",
@@ -81,6 +95,7 @@ def build_interaction_charts(aggregate: CurvesAggregate) -> list[Chart]:
             axis="fraction",
             x_G=aggregate.interactions[0].fraction_G,
             lines=lines,
+            legend=legend,
         )
         for (objective, quantity), lines in charts.items()
     ]
@@ -155,9 +170,13 @@ def _build_share_row(
     }
 
 
+def _get_curves(summary: InteractionSummary) -> dict[str, Band]:
+    return {REAL_CURVE_TITLE: summary.real_curve, OWN_CURVE_TITLE: summary.own_curve}
+
+
 def _encode_chart(summary: InteractionSummary, name: str) -> str:
     """Return the data that interactions.js draws."""
-    curves = {REAL_CURVE_TITLE: summary.real_curve, OWN_CURVE_TITLE: summary.own_curve}
+    curves = _get_curves(summary)
     chart = {
         "title": summary.name.title,
         "objective": summary.objective,

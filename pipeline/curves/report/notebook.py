@@ -6,29 +6,28 @@ from ...analysis.report import figures, paper
 from ...analysis.report.content import describe_estimates
 from ...analysis.report.templates import render_template
 from ..analysis import edits
-from .section import collect_mean_curves
-from .tables import list_marked_curves
+from .mean_curves import build_metric_charts
+from .table_columns import TableColumns
 from .views import ResultViews
 
 
 def render_notebook_html(views: ResultViews) -> str:
-    """Render the tables, the best methods and the mean curves of the probability."""
+    """Render the tables, the best methods and the mean curves of each metric."""
     aggregate = views.aggregate
-    curves = [
-        curve
-        for curve in collect_mean_curves(aggregate)
-        if (curve.subset, curve.quantity) == ("all", "probability")
-    ]
-    width = figures.FIGURE_WIDTH_INCHES
-    drawn = dict(paper.draw_paper_figures(curves, width / 2, width, aggregate.styles))
-    shown = [name for name in drawn if name.endswith("_double")] or list(drawn)
+    columns = TableColumns(aggregate, views.metric_tables.values())
+    charts, curves = [], []
+    for number, metric in enumerate(build_metric_charts(aggregate, columns)):
+        if selected := [x for chart in metric.charts if (x := chart.select_first_curves()).lines]:
+            width = figures.FIGURE_WIDTH_INCHES * len(selected) / 2
+            figure = paper.draw_charts(selected, width, aggregate.styles)
+            charts.append((metric.setup, figures.render_svg(figure, str(number), "Mean curves")))
+            curves += [curve for chart in selected for curve in chart.curves]
     html = render_template(
         Path(__file__).with_suffix(".html"),
         edits_heading=edits.HEADING,
         edit_lines=edits.describe_edits(aggregate.edits),
         views=views,
         estimates_note=describe_estimates(curves),
-        curves_note=list_marked_curves(aggregate),
-        charts=[figures.render_svg(drawn[name], name, "Mean curves") for name in shown],
+        charts=charts,
     )
     return str(html)

@@ -19,6 +19,7 @@ from ..analysis.interactions import format_share
 from ..analysis.pairs import READ_OBJECTIVE, PairSummary
 from .image_figure import read_segmented_image
 from .pair_links import LINKS_LEGEND, describe_pairs, draw_links
+from .table_columns import TableColumns
 
 
 class _Example(NamedTuple):
@@ -76,18 +77,21 @@ def collect_pair_numbers(aggregate: CurvesAggregate) -> dict[str, float]:
     }
 
 
-def build_pair_views(aggregate: CurvesAggregate, gallery: Gallery | None) -> list[PairView]:
+def build_pair_views(
+    aggregate: CurvesAggregate, columns: TableColumns, gallery: Gallery | None
+) -> list[PairView]:
     """Return what section.html shows of each summary. Without a gallery, it shows no image."""
+    names = columns.name_distinctly([summary.fingerprint for summary in aggregate.pairs])
     return [
         PairView(
-            name=aggregate.styles.format_title(summary.name.title),
+            name=columns.find_group(summary.fingerprint).add_setup(name),
             text=_describe(summary),
             examples=[
                 (example.key, encode_rgb_image(example.picture_HWC), example.caption)
                 for example in (_draw_examples(aggregate, summary, gallery) if gallery else ())
             ],
         )
-        for summary in aggregate.pairs
+        for name, summary in zip(names, aggregate.pairs, strict=True)
     ]
 
 

@@ -4,9 +4,11 @@ The headings become the column names of CSV files, which users' scripts may read
 """
 
 import math
-from collections.abc import Collection, Iterable, Mapping, Sequence
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import accumulate
+from typing import NamedTuple
 
 import pyarrow.compute as pc
 
@@ -25,25 +27,35 @@ from ..analysis.magnitudes import build_magnitudes_note, describe_magnitudes, ma
 from ..analysis.metric_grid import GridCell
 from ..analysis.summaries import Summary
 from .cells import format_sweep, name_measure
+from .details import describe_added_passes
 from .metric_table import ARROWS, PARTIAL_MEANS_NOTE, MetricTable
+from .table_columns import TableColumn, TableColumns, name_metric
 from .views import ResultViews
 
-_Line = dict[str | None, GridCell]
-"""A method's cells by objective, which is None for a metric without curves."""
+_BuildTable = Callable[[CurvesAggregate, Sequence[Summary]], Table | None]
+
+
+class _Line(NamedTuple):
+    """A method's cells under one metric, by objective, which is None without curves."""
+
+    method: str
+    metric: str
+    cells: dict[str | None, GridCell]
 
 
 def build_all_tables(views: ResultViews) -> dict[str, Table]:
     """Build every table that is printed and written to `<out>/tables`, by its file stem."""
     aggregate = views.aggregate
+    columns = TableColumns(aggregate, views.metric_tables.values())
     tables = {
-        measure: _build_measure_files(views, summaries)
+        measure: _build_measure_files(views, columns, summaries)
         for measure, summaries in group_by_measure(aggregate).items()
     }
     optional_tables = {
-        "highest_confidence": build_confidence_table(aggregate),
-        "changes": build_changes_table(aggregate),
-        "comparisons": build_comparison_table(aggregate),
-        "two_phase": build_two_phase_table(aggregate),
+        "highest_confidence": _build_metric_files(aggregate, columns, build_confidence_table),
+        "changes": _build_metric_files(aggregate, columns, build_changes_table),
+        "comparisons": build_comparison_table(aggregate, columns),
+        "two_phase": build_two_phase_table(aggregate, columns),
     }
     tables |= {name: table for name, table in optional_tables.items() if table}
     tables |= views.masking_tables
@@ -108,43 +120,9 @@ def list_marked_curves(aggregate: CurvesAggregate) -> str:
     return list_marked_measures(aggregate, drawn)
 
 
-def build_auc_table(summaries: Sequence[Summary]) -> Table:
-    """Build the report's main table, with one row per method and objective.
-
-    Columns for varying labels, other measures and published AUCs appear only if they are needed.
-    """
-    label_columns = find_varying_labels(summaries)
-    shows_measure = any(summary["measure"] != DEFAULT_MEASURE for summary in summaries)
-    shows_published = _has_published_auc(summaries)
-    headings = ["method", *(LABEL_HEADINGS[column] for column in label_columns), "objective"]
-    if shows_measure:
-        headings += ["measure", "value"]
-    headings.append("AUC probability")
-    if shows_published:
-        headings.append("published")
-    headings += ["AUC top-1", "players to flip", "forwards", "batch s", "images"]
-
-    rows = []
-    for summary in summaries:
-        labels = [_format_label(summary, column) for column in label_columns]
-        cells = [summary["title"], *labels, summary["objective"]]
-        if shows_measure:
-            cells += [name_measure(summary), format_interval(summary, "value")]
-        cells.append(format_interval(summary, "auc_probability"))
-        if shows_published:
-            cells.append(_format_published(summary, "auc_probability"))
-        cells += [
-            format_interval(summary, "auc_top1"),
-            format_number(summary["flip"], ".1f"),
-            format_number(summary["evaluations"], ",.0f"),
-            format_number(summary["seconds"], ".2f"),
-            format_image_count(summary),
-        ]
-        rows.append(cells)
-    return Table(headings, rows)
-
-
-def _build_measure_files(views: ResultViews, summaries: Sequence[Summary]) -> Table:
+def _build_measure_files(
+    views: ResultViews, columns: TableColumns, summaries: Sequence[Summary]
+) -> Table:
     """Build a measure's table, whose records have both objectives even if it has no curve."""
     table, repeated = build_measure_table(summaries), views.aggregate.repeated_groups
     shown = [row for row in summaries if (row["fingerprint"], row["objective"]) not in repeated]
@@ -155,7 +133,8 @@ def _build_measure_files(views: ResultViews, summaries: Sequence[Summary]) -> Ta
     measure = summaries[0]["measure"]
     subject = views.aggregate.subjects[measure].text
     note = list_marked_measures(views.aggregate, summaries)
-    return replace(table, for_paper=_build_paper_layout(views, measure), subject=subject, note=note)
+    paper = _build_paper_layout(views, columns, measure)
+    return replace(table, for_paper=paper, subject=subject, note=note)
 
 
 def build_measure_table(
@@ -197,28 +176,36 @@ def build_measure_table(
     return Table(headings, rows, title, records=records)
 
 
-def _build_paper_layout(views: ResultViews, measure: str) -> Table:
-    """Show the cells of the main tables that have one measure, with a block for each comparison."""
+def _build_paper_layout(views: ResultViews, all_columns: TableColumns, measure: str) -> Table:
+    """Show the cells of the main tables that have one measure, with a block for each metric."""
     aggregate = views.aggregate
-    blocks = _collect_blocks(aggregate, measure)
+    metrics = [
+        own
+        for metric in all_columns.group_by_metric()
+        if (own := [column for column in metric if column.content.labels.measure == measure])
+    ]
+    blocks = [_collect_lines(aggregate, metric) for metric in metrics]
     lines = [line for block in blocks for line in block]
-    objectives = [name for name in (*OBJECTIVES, None) if any(name in line for line in lines)]
-    columns = [("method", [_name_line(aggregate, line) for line in lines])]
+    objectives = [name for name in (*OBJECTIVES, None) if any(name in x.cells for x in lines)]
+    columns = [("method", [line.method for line in lines])]
+    if len(blocks) > 1:
+        columns.append(("metric", [line.metric for line in lines]))
     bold_cells = set()
     for objective in objectives:
-        cells = [line.get(objective, GridCell()) for line in lines]
+        cells = [line.cells.get(objective, GridCell()) for line in lines]
         summaries = [cell.summary for cell in cells]
         if aggregate.quantity == "value":  # Otherwise, the marks refer to another number.
             bold_cells |= {(row, len(columns)) for row, x in enumerate(cells) if x.mark == "best"}
         arrow = ARROWS[sum({aggregate.get_sign(summary) for summary in summaries if summary})]
-        heading = " ".join(filter(None, [objective, AUC_NAMES.get(measure, measure)])) + arrow
-        heading += mark_magnitudes(summaries)
+        titles = {x.title for own in metrics for x in own if x.content.objective == objective}
+        heading = titles.pop() if len(titles) == 1 else objective or "mean"
+        heading += arrow + mark_magnitudes(summaries)
         columns.append((heading, [_format_optional_interval(x, "value") for x in summaries]))
         if objective and _has_published_auc(summaries):
             columns.append(
                 ("published", [_format_published(x, DEFAULT_MEASURE) for x in summaries])
             )
-    firsts = [next(iter(line.values())).summary for line in lines]
+    firsts = [next(iter(line.cells.values())).summary for line in lines]
     columns += [
         ("forwards/image", [format_number(x["evaluations_total"], ",.0f") for x in firsts]),
         ("images", list(map(format_image_count, firsts))),
@@ -227,66 +214,53 @@ def _build_paper_layout(views: ResultViews, measure: str) -> Table:
     return Table(
         [heading for heading, _ in columns],
         [list(row) for row in zip(*(texts for _, texts in columns), strict=True)],
-        _format_caption(views, [cell for line in lines for cell in line.values()], marking),
+        _format_caption(views, metrics, lines, marking),
         bold_cells=bold_cells,
         ruled_rows=list(accumulate(map(len, blocks[:-1]))),
     )
 
 
-def _collect_blocks(aggregate: CurvesAggregate, measure: str) -> list[list[_Line]]:
-    """Return each set of comparable methods that have a measure, the best method first."""
-    blocks: list[dict[str, _Line]] = []
-    for column in (column for grid in aggregate.metric_grids for column in grid.columns):
-        if column.labels.measure == measure:
-            cells = {cell.summary["fingerprint"]: cell for cell in column.cells.values()}
-            block = next((block for block in blocks if block.keys() & cells.keys()), {})
-            blocks += [] if block else [block]
-            for fingerprint, cell in cells.items():
-                block.setdefault(fingerprint, {})[column.objective] = cell
+def _collect_lines(aggregate: CurvesAggregate, metric: Sequence[TableColumn]) -> list[_Line]:
+    """Return the methods of one metric, the best method first."""
+    title = metric[0].add_setup(name_metric(metric))
+    lines: dict[str, _Line] = {}
+    for column in metric:
+        for name, _, cell in column.rows:
+            line = lines.setdefault(cell.summary["fingerprint"], _Line(name, title, {}))
+            line.cells[column.content.objective] = cell
 
     def get_sort_key(line: _Line) -> tuple[bool, bool, float]:
         """Put methods without insertion after the others, and failed methods last."""
-        summary = line.get("insertion", next(iter(line.values()))).summary
+        summary = line.cells.get("insertion", next(iter(line.cells.values()))).summary
         signed_value = aggregate.get_sign(summary) * summary["value"]
-        return math.isnan(signed_value), "insertion" not in line, -signed_value
+        return math.isnan(signed_value), "insertion" not in line.cells, -signed_value
 
-    return [sorted(block.values(), key=get_sort_key) for block in blocks]
-
-
-def _name_line(aggregate: CurvesAggregate, line: _Line) -> str:
-    """Return a method's display name, with its target if the run has several."""
-    summary = next(iter(line.values())).summary
-    title, question = summary["title"], summary["question"] or ""
-    return aggregate.styles.format_title(title if question in title else f"{title}, {question}")
+    return sorted(lines.values(), key=get_sort_key)
 
 
-def _format_caption(views: ResultViews, cells: Sequence[GridCell], marking: str) -> str:
-    """Describe the protocol, the marks and the cost in the table of one measure."""
+def _format_caption(
+    views: ResultViews,
+    metrics: Sequence[Sequence[TableColumn]],
+    lines: Sequence[_Line],
+    marking: str,
+) -> str:
+    """Describe the metric, the marks and the cost in the table of one measure."""
+    cells = [cell for line in lines for cell in line.cells.values()]
     summaries = [cell.summary for cell in cells]
     measure, tables = summaries[0]["measure"], views.metric_tables.values()
-    labels = format_constant_labels(summaries, omit=("dataset", "model"))  # The subject has these.
+    titles = (re.sub(", (.*)", r" (\1)", name_metric(metric)) for metric in metrics)
     sentences = [
-        f"Mean {' or '.join(sorted(set(map(name_measure, summaries))))} with "
-        f"{100 * views.aggregate.confidence:g}% confidence intervals "
-        f"({', '.join(labels)}).",
+        f"Mean {' or '.join(dict.fromkeys(titles))} with "
+        f"{100 * views.aggregate.confidence:g}% confidence intervals.",
         marking,
         describe_magnitudes(views.aggregate.styles, summaries),
         "Only a method that beats all controls can be bold." * any(x.is_weak for x in cells),
-        "The forward passes are those of all orders of a method together, without its curves.",
+        "The forward passes are those of the explanation, without its scoring.",
+        describe_added_passes(views.aggregate.styles, summaries),
         PARTIAL_MEANS_NOTE * any(cell.n_failed for cell in cells),
         *(note for table in tables for note in table.list_conflicts(measure)),
     ]
     return " ".join(filter(None, sentences))
-
-
-def format_constant_labels(summaries: Sequence[Summary], omit: Sequence[str] = ()) -> list[str]:
-    """Return `<heading> <value>` for each label that has the same value in all groups."""
-    return [
-        f"{heading} {summaries[0][label]}"
-        for label, heading in LABEL_HEADINGS.items()
-        if label not in omit
-        if summaries[0].get(label) and len({summary.get(label) for summary in summaries}) == 1
-    ]
 
 
 def _format_split_cost(by_objective: Mapping[str, Summary]) -> str:
@@ -298,12 +272,54 @@ def _format_split_cost(by_objective: Mapping[str, Summary]) -> str:
     return text
 
 
-def build_confidence_table(aggregate: CurvesAggregate) -> Table | None:
+def split_by_metric(
+    aggregate: CurvesAggregate, columns: TableColumns, build: _BuildTable
+) -> list[Table]:
+    """Build a table once for each metric that has values in it, with the metric as its title."""
+    tables = []
+    for metric in columns.group_by_metric():
+        summaries = [x.summary | {"title": name} for y in metric for name, _, x in y.rows]
+        if any(column.content.objective for column in metric) and (
+            table := build(aggregate, summaries)
+        ):
+            rows = [row for row in table.rows if set(row[1:-1]) != {"-"}]
+            title = metric[0].add_setup(name_metric(metric)) + mark_magnitudes(summaries)
+            note = describe_magnitudes(aggregate.styles, summaries)
+            tables += [replace(table, rows=rows, title=title, note=note)] * bool(rows)
+    return tables
+
+
+def _build_metric_files(
+    aggregate: CurvesAggregate, columns: TableColumns, build: _BuildTable
+) -> Table | None:
+    """Build a table of all groups, whose layout for a paper has a block for each metric."""
+    table = build(aggregate, [group.summary for group in aggregate.groups])
+    blocks = split_by_metric(aggregate, columns, build)
+    return replace(table, for_paper=_join_blocks(table, blocks)) if table and blocks else table
+
+
+def _join_blocks(table: Table, blocks: Sequence[Table]) -> Table:
+    """Stack the tables of several metrics under the title and the note of `table`."""
+    title = table.title.capitalize()
+    if len(blocks) == 1:
+        return replace(blocks[0], title=f"{title} ({blocks[0].title}).", note=table.note)
+    return Table(
+        ["metric", *blocks[0].heads],
+        [[block.title, *row] for block in blocks for row in block.rows],
+        f"{title}.",
+        ruled_rows=list(accumulate(len(block.rows) for block in blocks[:-1])),
+        note=table.note,
+    )
+
+
+def build_confidence_table(
+    aggregate: CurvesAggregate, summaries: Sequence[Summary]
+) -> Table | None:
     """Build the table of the highest confidence within each area budget.
 
     It is None unless the run explains classes other than the prediction, or only wrong predictions.
     """
-    summaries = [group.summary for group in aggregate.groups if "highest_100" in group.summary]
+    summaries = [summary for summary in summaries if "highest_100" in summary]
     index = aggregate.stored_rows.rows
     explains_other_class = pc.any(pc.not_equal(index["target"], index["prediction"])).as_py()
     has_only_mistakes = any(summary["subset"] == "wrong" for summary in summaries)
@@ -321,7 +337,7 @@ def build_confidence_table(aggregate: CurvesAggregate) -> Table | None:
     return Table(headings, rows, title, note=list_marked_measures(aggregate, summaries))
 
 
-def build_changes_table(aggregate: CurvesAggregate) -> Table | None:
+def build_changes_table(aggregate: CurvesAggregate, summaries: Sequence[Summary]) -> Table | None:
     """Build the table of how far insertion restores an answer, and how soon deletion changes it.
 
     The answer is the model output that is explained, such as a class, a box or a mask. The table is
@@ -330,7 +346,7 @@ def build_changes_table(aggregate: CurvesAggregate) -> Table | None:
     if not any(settings.stored.answer for settings in aggregate.settings.values()):
         return None
     rows = []
-    for by_objective in _pair_objectives([group.summary for group in aggregate.groups]):
+    for by_objective in _pair_objectives(summaries):
         insertion = by_objective.get("insertion", {})
         deletion = by_objective.get("deletion", {})
         rows.append(
@@ -348,7 +364,7 @@ def build_changes_table(aggregate: CurvesAggregate) -> Table | None:
     )
 
 
-def build_comparison_table(aggregate: CurvesAggregate) -> Table | None:
+def build_comparison_table(aggregate: CurvesAggregate, columns: TableColumns) -> Table | None:
     """Build the table of paired differences between each method and a reference.
 
     The reference is the method of the option `against`, or else the best method. The table is None
@@ -363,7 +379,7 @@ def build_comparison_table(aggregate: CurvesAggregate) -> Table | None:
     for comparison in comparisons:
         comparisons_by_group.setdefault(GroupLabels.from_row(comparison), []).append(comparison)
 
-    rows = []
+    rows, blocks = [], {}
     for group_comparisons in comparisons_by_group.values():
         first = group_comparisons[0]
         row_ids = {(row["fingerprint"], row["objective"]) for row in group_comparisons}
@@ -376,18 +392,33 @@ def build_comparison_table(aggregate: CurvesAggregate) -> Table | None:
         labels += [first["objective"], first["measure"]]
         rows.append([first["against"], *labels, "reference", "-", "-", "-", "-", "-"])
         rows += [_format_comparison(comparison, labels) for comparison in group_comparisons]
+        column = columns.find(first)
+        blocks.setdefault(column, _build_comparison_block(column, group_comparisons))
     headings = ["method", *(LABEL_HEADINGS[column] for column in label_columns)]
     headings += ["objective", "measure", "verdict", "difference", "better/worse", "dz"]
     headings += ["more images", "images"]
     compared = {row[x] for row in comparisons for x in ("fingerprint", "against_fingerprint")}
     summaries = (x.summary for x in aggregate.groups if x.summary["fingerprint"] in compared)
     note = list_marked_measures(aggregate, summaries)
-    return Table(headings, rows, title="image by image, against the reference", note=note)
+    table = Table(headings, rows, title="image by image, against the reference", note=note)
+    ordered = [blocks[column] for column in columns if column in blocks]
+    return replace(table, for_paper=_join_blocks(table, ordered)) if ordered else table
 
 
-def build_two_phase_table(aggregate: CurvesAggregate) -> Table | None:
+def _build_comparison_block(column: TableColumn, comparisons: Sequence[Row]) -> Table:
+    """Lay out the comparisons of one column for a paper."""
+    rows = [[column.name_method(comparisons[0]["against"]), "reference", *["-"] * 5]]
+    rows += [
+        _format_comparison(row | {"method": column.name_method(row["method"])}, [])
+        for row in comparisons
+    ]
+    heads = ["method", "verdict", "difference", "images better/worse", "Cohen's dz"]
+    return Table([*heads, "more images needed", "images"], rows, column.add_setup(column.title))
+
+
+def build_two_phase_table(aggregate: CurvesAggregate, columns: TableColumns) -> Table | None:
     """Build the table of the estimates that the options `cheap` and `exact` request, if any."""
-    rows = []
+    rows, paper_rows = [], []
     for estimate in aggregate.comparisons.two_phase:
         title = estimate["exact"]
         if estimate["against"] is not None:
@@ -405,12 +436,19 @@ def build_two_phase_table(aggregate: CurvesAggregate) -> Table | None:
                 str(estimate["n"] + estimate["others"]),
             ]
         )
+        column = columns.find(estimate)
+        names = map(column.name_method, filter(None, [estimate["exact"], estimate["against"]]))
+        labels = [" minus ".join(names), column.name_method(estimate["cheap"])]
+        paper_rows.append([column.add_setup(column.title), *labels, *rows[-1][4:]])
+    paper_heads = ["metric", "exact method", "cheap method", "estimate for all images"]
+    paper_heads += ["mean of its own images", "its own images", "all images"]
     headings = ["exact", "cheap", "objective", "measure", "of all images", "of its own alone"]
     headings += ["exact on", "images"]
     measures = {estimate["measure"] for estimate in aggregate.comparisons.two_phase}
     summaries = (x.summary for x in aggregate.groups if x.summary["measure"] in measures)
     note = list_marked_measures(aggregate, summaries)
-    return Table(headings, rows, title="two-phase estimate", note=note) if rows else None
+    paper = Table(paper_heads, paper_rows, title="two-phase estimate", note=note)
+    return replace(paper, heads=headings, rows=rows, for_paper=paper) if rows else None
 
 
 def format_published_sources(summaries: Sequence[Summary]) -> str:
@@ -448,14 +486,6 @@ def _format_comparison(comparison: Row, labels: Sequence[str]) -> list[str]:
         "-" if more_images is None else f"{more_images:,}",
         str(comparison["n"]),
     ]
-
-
-def _format_label(summary: Summary, column: str) -> str:
-    """Format a label, and mark an evaluation masking that equals the search masking as `(own)`."""
-    text = str(summary[column] or "-")
-    if column == "curve_masking" and summary.get("masking") == summary.get("curve_masking"):
-        return f"{text} (own)"
-    return text
 
 
 def _format_highest(summary: Summary, budget: int) -> str:

@@ -93,7 +93,7 @@ def build_custom_chart(chart: Chart, entity: str | None) -> Any:
         data_table=wandb.Table(columns=list[Any](COLUMNS), data=rows),
         fields={column: column for column in COLUMNS},
         string_fields={
-            "title": f"{chart.name}: {chart.quantity}",
+            "title": f"{chart.title or chart.name}: {chart.quantity}",
             "xname": chart.axis,
             "yname": chart.quantity,
         },

@@ -189,7 +189,7 @@ class WandbRun:
         """Log the charts, rows, sample images and panels of a study, which are all tables."""
         for chart in summary.charts:
             custom_chart = charts.build_custom_chart(chart, self._entity)
-            self.run.log({f"curves/{chart.name}/{chart.quantity}": custom_chart})
+            self.run.log({f"curves/{chart.key}": custom_chart})
         if summary.rows:
             self.run.log({summary.name: _build_table(fill_missing_columns(summary.rows))})
         samples = list(summary.build_samples(n_samples)) if n_samples else []

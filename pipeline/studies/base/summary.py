@@ -26,6 +26,8 @@ class Chart:
         x_G: The x values, which all lines share.
         lines: The mean curve of each method, by the method's title. A missing point is NaN.
         legend: The names to display instead of some titles. The names of metrics keep the titles.
+        title: The heading, if it differs from the name.
+        number: The position among the charts that have the same name and quantity.
     """
 
     name: str
@@ -34,6 +36,14 @@ class Chart:
     x_G: np.ndarray
     lines: "Mapping[str, Band]"
     legend: Mapping[str, str] = field(default_factory=dict)
+    title: str = ""
+    number: int = 1
+
+    @property
+    def key(self) -> str:
+        """The chart's unique name, such as `insertion/top1` or `insertion_2/top1`."""
+        suffix = f"_{self.number}" if self.number > 1 else ""
+        return f"{self.name}{suffix}/{self.quantity}"
 
 
 class Panel(NamedTuple):

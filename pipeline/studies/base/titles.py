@@ -7,11 +7,11 @@ of the fingerprint.
 """
 
 import json
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ...analysis.report import GroupName
+from ...analysis.report.content import shorten_title as shorten_title
 from ...core.storage.provenance import StoredSettings
 from .description import ResultDescription, describe_results
 
@@ -118,16 +118,6 @@ def find_varying_labels(keys: Sequence[GroupKey]) -> list[str]:
     if all(key.get("curve_masking") == key.get("masking") for key in keys):
         return [column for column in columns if column != "curve_masking"]
     return columns
-
-
-def shorten_title(title: str, labels: Sequence[str]) -> str:
-    """Remove labels from a title, for a context that already shows them.
-
-    Without the label `blur`, `gradcam, grid4, judged under blur` becomes `gradcam, grid4`.
-    """
-    for label in labels:
-        title = re.sub(rf", (judged under )?{re.escape(label)}(?=, |$)", "", title, count=1)
-    return title
 
 
 def _format_labels(key: GroupKey, columns: Sequence[str]) -> list[str]:

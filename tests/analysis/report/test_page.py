@@ -78,8 +78,8 @@ def test_page_is_self_contained_and_includes_the_uplot_licence(run):
     assert "Copyright (c) 2022 Leon Sorokin" in html and "uPlot (v1.6.32)" in html
 
 
-@pytest.mark.parametrize(("label", "counts"), [(None, []), (1, ["0"]), (2, ["1"])])
-def test_mistakes_are_counted_only_if_there_are_labels(tmp_path, label, counts):
+@pytest.mark.parametrize(("label", "counts"), [(None, []), (1, []), (2, ["1"])])
+def test_the_tab_of_mistakes_needs_a_mistake(tmp_path, label, counts):
     rows = [make_curve_row("a", "moxi", "moxi", label=label, prediction=1)]
     write_tar(tmp_path / "s.tar", {"a.png": encode(Image.new("RGB", (8, 8)), "PNG")})
     data = {"_target_": "pipeline.data.shards.Shards", "name": "toy", "shards": f"{tmp_path}/s.tar"}
@@ -213,10 +213,13 @@ def test_overview_states_how_many_patches_suffice_for_the_decision(tmp_path):
         "needed: moxi 1.7, Random 3.7, short 4.0"
     )
     assert "1 of 4 patches is enough for the model&#39;s decision, with a prob" in section.html
-    assert "median of 3 images" in section.html and (section.n_images, section.n_mistakes) == (4, 1)
+    assert "medians of 3 images" in section.html and (section.n_images, section.n_mistakes) == (
+        4,
+        1,
+    )
     bars = re.findall(r'data-method="(\w+)".*?">([\d.]+)</span><td>(\d+)', section.html)
     assert bars == [("moxi", "1.7", "10"), ("random", "3.7", "10"), ("short", "4.0", "10")]
-    assert section.methods["moxi"] == {"name": "moxi", "colour": "#0072b2"}
+    assert section.methods["moxi"] == {"name": "moxi", "colour": "#0072b2", "choice": "moxi"}
 
 
 @pytest.mark.parametrize(

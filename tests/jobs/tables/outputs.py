@@ -22,8 +22,10 @@ METHOD_PATTERN = re.compile(
     r"|(?P<contrast>contrast)|(?P<fragile>fragile)|(?P<sobel_edges>sobel_edges|edges))"
 )
 MEAN_PATTERN = re.compile(r"\(?(-?\d+\.\d+(?:e[-+]\d+)?)")
-COST_HEADING = re.compile(r"forward|passes|batch|images")
-OTHER_TABLE_HEADING = re.compile(r"verdict|unseen|within|quantity|needed|difference")
+COST_HEADING = re.compile(r"forward|passes|seconds|images")
+OTHER_TABLE_HEADING = re.compile(
+    r"verdict|unseen|within|quantity|needed|difference|behind|flip|top-1 AUC$"
+)
 """Matches a heading of the tables that show something other than the means of the metrics."""
 
 
@@ -91,8 +93,6 @@ def read_text_table(
     if is_main is None:
         is_main = bool(re.search("[↑↓]", "".join(headings)))
     shown = [index for index, heading in enumerate(headings) if not COST_HEADING.search(heading)]
-    if "objective" in headings:  # The report's list of AUCs has further statistics of each curve.
-        shown = [headings.index("value" if "value" in headings else "AUC probability")]
     has_marks |= is_main or any(parsers.BOLD in text for row in table.rows for text in row)
     columns: dict[int, list[Cell]] = {}
     for row in table.rows:

@@ -5,20 +5,23 @@ import { getThemeColour } from "./theme.js";
 const DEFAULT_HEIGHT_PX = 340;
 const MIN_WIDTH_PX = 260;
 const BAND_OPACITY_HEX = "29";
+const MAX_BANDS = 3; // More bands than this hide each other and the lines.
 const SVG_NAMESPACE = "http://www.w3.org/2000/svg";
 
 /**
  * Draw a chart into `host`, replacing its content. The x axis is the fraction of pixels.
  *
- * Each line is {title, style, x, mean, low, high, dot}. `low` and `high` bound an optional band,
- * and `dot` is the index of an optional highlighted point. Screen readers read `description`.
+ * Each line is {title, style, x, mean, low, high, dot, show}. `low` and `high` bound an optional band,
+ * `dot` is the index of an optional highlighted point, and `show: false` hides the line at first.
+ * Screen readers read `description`. `onToggle(line, show)` is called when the reader switches a line.
  * Returns an object whose `moveDots(indices)` moves the dot of each line.
  */
-export function drawChart(host, { lines, xLabel, yLabel, yRange, description, height = DEFAULT_HEIGHT_PX }) {
+export function drawChart(host, { lines, xLabel, yLabel, yRange, description, onToggle, height = DEFAULT_HEIGHT_PX }) {
   host.plot?.destroy();
   const data = uPlot.join(lines.map((line) => [line.x, line.mean, ...(line.low ? [line.high, line.low] : [])]));
   const { series, bands, seriesIndices } = buildSeries(lines);
   const dotIndices = lines.map((line) => line.dot ?? null);
+  const shown = lines.map((line) => line.show ?? true);
   const readouts = lines.map(() => createElement("output", {}));
 
   const drawDots = (plot) => {
@@ -29,7 +32,7 @@ export function drawChart(host, { lines, xLabel, yLabel, yRange, description, he
   };
   const showValuesAtCursor = ({ cursor }) => {
     readouts.forEach((readout, i) => {
-      readout.textContent = isMissing(cursor.idx) ? "" : formatNumber(data[seriesIndices[i]][cursor.idx]);
+      readout.textContent = isMissing(cursor.idx) || !shown[i] ? "" : formatNumber(data[seriesIndices[i]][cursor.idx]);
     });
   };
 
@@ -49,7 +52,19 @@ export function drawChart(host, { lines, xLabel, yLabel, yRange, description, he
   };
   const plot = new uPlot(options, data, plotArea);
   host.plot = plot;
-  legend.append(...lines.map((line, i) => createLegendItem(plot, line, seriesIndices[i], readouts[i])));
+  const updateSeries = () => {
+    const showsBands = shown.filter(Boolean).length <= MAX_BANDS;
+    lines.forEach((line, i) => {
+      const states = [shown[i], ...(line.low ? [shown[i] && showsBands, shown[i] && showsBands] : [])];
+      states.forEach((show, offset) => plot.setSeries(seriesIndices[i] + offset, { show }));
+    });
+  };
+  updateSeries();
+  legend.append(...lines.map((line, i) => createLegendItem(line, shown[i], readouts[i], (show) => {
+    shown[i] = show;
+    updateSeries();
+    onToggle?.(line, show);
+  })));
   followHostWidth(host);
   return {
     moveDots(indices) {
@@ -110,14 +125,13 @@ function drawDot(plot, line, dotIndex) {
   ctx.restore();
 }
 
-/** Create a legend entry whose button shows or hides a line together with its band. */
-function createLegendItem(plot, line, seriesIndex, readout) {
-  const button = createElement("button", { type: "button", "aria-pressed": "true" }, createLineSample(line.style), line.title, readout);
+/** Create a legend entry whose button calls `onToggle(show)`. */
+function createLegendItem(line, isShown, readout, onToggle) {
+  const button = createElement("button", { type: "button", "aria-pressed": String(isShown) }, createLineSample(line.style), line.title, readout);
   button.addEventListener("click", () => {
     const show = button.getAttribute("aria-pressed") !== "true";
     button.setAttribute("aria-pressed", String(show));
-    const offsets = line.low ? [0, 1, 2] : [0];
-    for (const offset of offsets) plot.setSeries(seriesIndex + offset, { show });
+    onToggle(show);
   });
   return createElement("li", {}, button);
 }

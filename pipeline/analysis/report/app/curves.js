@@ -1,9 +1,8 @@
-// The charts of mean curves, one for each objective, with controls for the quantity, the subset of
-// images and every label that differs between curves.
+// The charts of one metric's mean curves, side by side, with controls for the quantity and the images.
 import { drawChart } from "./chart.js";
 import { pageData } from "./data.js";
-import { createElement, createSelect, formatNumber, removeDuplicates, toOptions } from "./dom.js";
-import { getDisplayName, getLineStyle } from "./styles.js";
+import { createElement, createSelect, formatNumber, removeDuplicates } from "./dom.js";
+import { getColour } from "./styles.js";
 
 export const QUANTITY_NAMES = {
   probability: "probability of the target",
@@ -11,17 +10,9 @@ export const QUANTITY_NAMES = {
   log_odds: "log-odds of the target",
 };
 const SUBSET_NAMES = { all: "all images", correct: "correctly classified", wrong: "misclassified" };
-const LABEL_NAMES = {
-  dataset: "dataset",
-  model: "model",
-  players: "players",
-  masking: "masking",
-  curve_masking: "curve masking",
-  judge: "metric",
-  order_model: "order from model",
-};
+const DASH_PATTERNS = [[], [7, 4], [2, 3], [9, 3, 2, 3]];
 export const PIXEL_ACTIONS = { insertion: "inserted", deletion: "deleted" };
-const CHART_HEIGHT_PX = 250;
+const CHART_HEIGHT_PX = 260;
 const TABLE_FRACTIONS = [0, 0.1, 0.25, 0.5, 0.75, 1];
 
 /** Return uPlot's y range for a quantity. Log-odds are unbounded, so their range follows the data. */
@@ -30,84 +21,86 @@ export function getYRange(quantity) {
   return (_, low, high) => [low - 0.05 * (high - low), high + 0.05 * (high - low)];
 }
 
-/** Fill `host` with the charts of mean curves side by side, their controls and a table of the same values. */
+/** Fill `host` with the charts that `data-curves` lists, as soon as the reader has unfolded it. */
 export function showMeanCurves(host) {
-  const selection = { quantity: "probability", subset: pageData.curves[0].subset, labels: {} };
-  const objectives = removeDuplicates(pageData.curves.map((curve) => curve.objective));
-  const controls = createElement("form", { class: "controls", "aria-label": "curve selection" });
-  const chartHosts = objectives.map((objective) => createElement("div", { "data-objective": objective }));
-  const details = createElement("details", {}, createElement("summary", {}, "Show the curves as a table"));
-  host.replaceChildren(createElement("div", { class: "side-by-side" }, ...chartHosts), controls, details);
+  const charts = host.dataset.curves.split(",").map((position) => pageData.charts[position]);
+  const fold = host.closest("details:not([open])");
+  if (fold) fold.addEventListener("toggle", () => showCharts(host, charts), { once: true });
+  else showCharts(host, charts);
+}
 
-  const onSelectionChange = () => {
-    fallBackToExistingCurves(selection);
+/** Fill `host` with some charts, their controls and tables of the same values. */
+function showCharts(host, charts) {
+  const allCurves = charts.flatMap((chart) => chart.curves);
+  const { quantity, subset } = allCurves.find((curve) => curve.quantity === charts[0].quantity) ?? allCurves[0];
+  const selection = { quantity, subset };
+  const controls = createElement("form", { class: "controls", "aria-label": `curve selection, ${charts[0].heading}` });
+  const panels = charts.map((chart) => createElement("div", { "data-objective": chart.objective }, createElement("h3", {}, chart.heading), createElement("div"), createElement("p", { class: "quiet" })));
+  const details = createElement("details", {}, createElement("summary", {}, "Show these curves as a table"));
+  host.replaceChildren(createElement("div", { class: "side-by-side" }, ...panels), createElement("div", { class: "below" }, controls, details));
+
+  const select = (field, value) => {
+    // Not every quantity need exist for every subset, so the other field may have to follow.
+    selection[field] = value;
+    const curve = allCurves.find((x) => isSelected(x, selection)) ?? allCurves.find((x) => x[field] === value);
+    Object.assign(selection, { quantity: curve.quantity, subset: curve.subset });
     render();
   };
   const render = () => {
-    replaceKeepingFocus(controls, createControls(selection, onSelectionChange));
-    const curvesByObjective = objectives.map((objective) => selectCurves(selection, objective));
-    objectives.forEach((objective, i) => {
-      const curves = curvesByObjective[i];
-      chartHosts[i].hidden = !curves.length;
-      if (!curves.length) return;
-      drawChart(chartHosts[i], {
-        lines: curves.map((curve) => ({ ...curve, title: getDisplayName(curve.title) + curve.mark, style: getLineStyle(curve.title) })),
-        xLabel: `fraction of pixels ${PIXEL_ACTIONS[objective] ?? ""}`,
-        yLabel: QUANTITY_NAMES[selection.quantity],
-        yRange: getYRange(selection.quantity),
-        description: describeCurves(curves, objective, selection),
-        height: CHART_HEIGHT_PX,
-      });
-    });
-    details.replaceChildren(details.firstChild, createCurveTable(curvesByObjective.flat()));
+    replaceKeepingFocus(controls, createControls(allCurves, selection, select));
+    charts.forEach((chart, i) => drawPanel(panels[i], chart, selection));
+    details.replaceChildren(details.firstChild, createCurveTable(charts, selection));
   };
   document.addEventListener("theme", render);
   render();
 }
 
-/** Return whether a curve matches the selection in every field except `ignoredField`. */
-function isSelected(curve, selection, ignoredField = "") {
-  const fields = ["quantity", "subset"].filter((field) => field !== ignoredField);
-  return fields.every((field) => curve[field] === selection[field])
-    && Object.entries(selection.labels).every(([label, value]) => value === "" || curve.labels[label] === value);
-}
+const isSelected = (curve, { quantity, subset }) => curve.quantity === quantity && curve.subset === subset;
 
-/** If no curve matches the selection, switch to a subset or a quantity that has curves. */
-function fallBackToExistingCurves(selection) {
-  const findCurve = (ignoredField) => pageData.curves.find((curve) => isSelected(curve, selection, ignoredField));
-  if (findCurve()) return;
-  const fallback = findCurve("subset") ?? findCurve("quantity");
-  if (fallback) Object.assign(selection, { subset: fallback.subset, quantity: fallback.quantity });
-}
-
-/** Return the selected curves of an objective, the best first. For deletion, a lower curve is better. */
-function selectCurves(selection, objective) {
-  const direction = objective === "deletion" ? 1 : -1;
-  const curves = pageData.curves.filter((curve) => curve.objective === objective && isSelected(curve, selection));
-  return curves.sort((a, b) => direction * (computeAverage(a) - computeAverage(b)));
-}
-
-/** Create the drop-down lists. Each list updates `selection` and then calls `onChange`. */
-function createControls(selection, onChange) {
-  const createControl = (title, options, target, field) => createSelect(title, options, target[field] ?? "", (value) => {
-    target[field] = value;
-    onChange();
+/** Draw the selected curves of a chart, and say below them which are estimates. */
+function drawPanel(panel, chart, selection) {
+  const [, plotHost, note] = panel.children;
+  const curves = chart.curves.filter((curve) => isSelected(curve, selection));
+  panel.hidden = !curves.length;
+  if (!curves.length) return;
+  note.textContent = describeEstimates(chart, curves);
+  drawChart(plotHost, {
+    lines: curves.map((curve) => ({ ...curve, title: curve.name, style: getLineStyle(curve, chart) })),
+    xLabel: `fraction of pixels ${PIXEL_ACTIONS[chart.objective]}`,
+    yLabel: QUANTITY_NAMES[selection.quantity],
+    yRange: getYRange(selection.quantity),
+    description: describeCurves(curves, chart.objective, selection),
+    onToggle: ({ name }, show) => chart.curves.filter((curve) => curve.name === name).forEach((curve) => (curve.show = show)),
+    height: CHART_HEIGHT_PX,
   });
-  const listOptions = (field, names) => {
-    const values = removeDuplicates(pageData.curves.map((curve) => curve[field]));
-    return values.map((value) => [value, names[value] ?? value]);
-  };
+}
 
-  const controls = [createControl("quantity", listOptions("quantity", QUANTITY_NAMES), selection, "quantity")];
-  const subsets = listOptions("subset", SUBSET_NAMES);
-  if (subsets.length > 1) controls.push(createControl("images", subsets, selection, "subset"));
-  for (const [label, title] of Object.entries(LABEL_NAMES)) {
-    const values = removeDuplicates(pageData.curves.map((curve) => curve.labels[label]));
-    if (values.length < 2) continue;
-    const options = [["", "all"], ...toOptions(values.filter((value) => value !== undefined))];
-    controls.push(createControl(title, options, selection.labels, label));
-  }
-  return controls;
+/** Return the {colour, dash} of a curve. The lines of a chart that share a colour differ by their dashes. */
+function getLineStyle(curve, chart) {
+  const colour = getColour(curve.title);
+  const names = removeDuplicates(chart.curves.filter((other) => getColour(other.title) === colour).map((other) => other.name));
+  return { colour, dash: DASH_PATTERNS[names.sort().indexOf(curve.name) % DASH_PATTERNS.length] };
+}
+
+/** Say once which curves are estimates, unless the heading says it of all curves. */
+function describeEstimates(chart, curves) {
+  const marks = removeDuplicates(curves.map((curve) => curve.mark));
+  if (marks.length === 1 && marks[0] === "estimate" && chart.heading.includes("estimated")) return "";
+  const listNames = (selected) => selected.map((curve) => curve.name).join(", ");
+  return marks.filter(Boolean).map((mark) => {
+    const marked = curves.filter((curve) => curve.mark === mark);
+    const others = curves.filter((curve) => curve.mark !== mark);
+    if (!others.length) return `All curves are ${mark}s.`;
+    return marked.length > others.length ? `All curves are ${mark}s, except for ${listNames(others)}.` : `There are ${mark}s for ${listNames(marked)}.`;
+  }).join(" ");
+}
+
+/** Create a drop-down list for each field that has a choice. It calls `onChange(field, value)`. */
+function createControls(curves, selection, onChange) {
+  return [["quantity", "quantity", QUANTITY_NAMES], ["images", "subset", SUBSET_NAMES]].flatMap(([label, field, names]) => {
+    const options = removeDuplicates(curves.map((curve) => curve[field])).map((value) => [value, names[value] ?? value]);
+    return options.length > 1 ? [createSelect(label, options, selection[field], (value) => onChange(field, value))] : [];
+  });
 }
 
 /** Replace the controls of a form, and move the keyboard focus to the new control of the same name. */
@@ -120,7 +113,7 @@ function replaceKeepingFocus(form, controls) {
 
 /** Summarise the chart in one sentence for screen readers. */
 function describeCurves(curves, objective, { quantity, subset }) {
-  const averages = curves.map((curve) => `${getDisplayName(curve.title)} ${formatNumber(computeAverage(curve))} on average`);
+  const averages = curves.map((curve) => `${curve.name} ${formatNumber(computeAverage(curve))} on average`);
   return `${QUANTITY_NAMES[quantity]} along ${objective}, ${SUBSET_NAMES[subset]}: ${averages.join("; ")}`;
 }
 
@@ -130,7 +123,7 @@ function computeAverage(curve) {
 }
 
 /** Create a table of each curve's mean and interval at a few fractions of the pixels. */
-function createCurveTable(curves) {
+function createCurveTable(charts, selection) {
   const formatPoint = (curve, fraction) => {
     const index = curve.x.findIndex((x) => x >= fraction);
     if (curve.x[index] > fraction) { // Between two points, the mean is interpolated and has no interval.
@@ -142,11 +135,11 @@ function createCurveTable(curves) {
   };
   const createRow = (cellTag, cells) => createElement("tr", {}, ...cells.map((cell) => createElement(cellTag, {}, cell)));
 
-  const header = createRow("th", ["method", "objective", ...TABLE_FRACTIONS.map((fraction) => `at ${100 * fraction}%`), "images"]);
-  const rows = curves.map((curve) => {
+  const header = createRow("th", ["method", "curve", ...TABLE_FRACTIONS.map((fraction) => `at ${100 * fraction}%`), "images"]);
+  const rows = charts.flatMap((chart) => chart.curves.filter((curve) => isSelected(curve, selection)).map((curve) => {
     const points = TABLE_FRACTIONS.map((fraction) => formatPoint(curve, fraction));
-    return createRow("td", [getDisplayName(curve.title) + curve.mark, curve.objective, ...points, String(curve.n)]);
-  });
+    return createRow("td", [curve.name, chart.objective, ...points, String(curve.n)]);
+  }));
   const table = createElement("table", {}, createElement("thead", {}, header), createElement("tbody", {}, ...rows));
-  return createElement("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": "table of mean curves" }, table);
+  return createElement("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": `table of mean curves, ${charts[0].heading}` }, table);
 }

@@ -3,7 +3,7 @@ import { entriesById, loadImage, pageData } from "./data.js";
 import { createCanvas, createElement, createSelect, isMissing, removeDuplicates, toOptions } from "./dom.js";
 import { paintImage, paintRegion, paintThumbnail, paintWhenVisible } from "./paint.js";
 import { buildHash, replaceHash } from "./route.js";
-import { getDisplayName, toMethodOptions } from "./styles.js";
+import { getChoiceName, getDisplayName, isOffered } from "./styles.js";
 
 const CARDS_PER_PAGE = 24;
 const OVERVIEW_CARDS = 8;
@@ -26,13 +26,13 @@ export function getFilters(query) {
 /** Return the spread of the methods' AUCs on an image, for the objective with the largest spread. */
 function computeDisagreement(entry) {
   const aucsByObjective = {};
-  for (const [, objective, auc] of entry.areas) (aucsByObjective[objective] ??= []).push(auc);
+  for (const [, objective, auc] of entry.areas.filter(([title]) => isOffered(title))) (aucsByObjective[objective] ??= []).push(auc);
   return Math.max(0, ...Object.values(aucsByObjective).map((aucs) => Math.max(...aucs) - Math.min(...aucs)));
 }
 
 /** Return the best signed AUC of a method (or of any method) on an image. Larger is better. */
 function computeBestScore(entry, method) {
-  const aucs = entry.areas.filter(([title, objective]) => (!method || title === method) && objective in AUC_SIGNS);
+  const aucs = entry.areas.filter(([title, objective]) => (method ? title === method : isOffered(title)) && objective in AUC_SIGNS);
   return Math.max(-Infinity, ...aucs.map(([, objective, auc]) => AUC_SIGNS[objective] * auc));
 }
 
@@ -83,12 +83,14 @@ export function showImages({ query }) {
   showList("images", selectEntries(query), query);
 }
 
-/** Create the controls of the filters. They call `setFilter(name, value)` when they change. */
+/** Create the controls of the filters that offer a choice. They call `setFilter(name, value)` when they change. */
 function createFilterControls(query, setFilter) {
   const createFilter = (label, name, options) => createSelect(label, options, query.get(name) ?? "", (value) => setFilter(name, value));
   const findings = Object.keys(pageData.groups);
   const targets = removeDuplicates(pageData.index.map((entry) => entry.target)).filter(Boolean).sort();
-  const methods = removeDuplicates(pageData.index.flatMap((entry) => entry.titles));
+  const methods = removeDuplicates(pageData.index.flatMap((entry) => entry.titles)).filter((title) => isOffered(title) || title === query.get("method"));
+  const outcomes = removeDuplicates(pageData.index.map(getCorrectness));
+  const hasAucs = pageData.index.some((entry) => entry.areas.length);
   const searchField = createElement("input", {
     type: "search",
     "aria-label": "name",
@@ -96,13 +98,13 @@ function createFilterControls(query, setFilter) {
     oninput: (event) => setFilter("key", event.target.value),
   });
   return [
-    ...(findings.length ? [createFilter("finding", "finding", [ALL_OPTION, ...toOptions(findings)])] : []),
-    createFilter("target class", "class", [ALL_OPTION, ...toOptions(targets)]),
-    createFilter("prediction", "right", CORRECTNESS_OPTIONS),
-    createFilter("method", "method", [ALL_OPTION, ...toMethodOptions(methods)]),
-    createFilter("sort by", "order", SORT_OPTIONS),
+    findings.length > 0 && createFilter("finding", "finding", [ALL_OPTION, ...toOptions(findings)]),
+    targets.length > 1 && createFilter("target class", "class", [ALL_OPTION, ...toOptions(targets)]),
+    outcomes.length > 1 && createFilter("prediction", "right", CORRECTNESS_OPTIONS.filter(([value]) => !value || outcomes.includes(value))),
+    methods.length > 1 && createFilter("method", "method", [ALL_OPTION, ...methods.map((title) => [title, getChoiceName(title)])]),
+    hasAucs && createFilter("sort by", "order", SORT_OPTIONS),
     createElement("label", {}, "name", searchField),
-  ];
+  ].filter(Boolean);
 }
 
 /** Fill `host` with the first images whose prediction the method in `data-front` explains. */
@@ -194,7 +196,9 @@ function createCard(entry, query, method, objective = "insertion") {
   paintWhenVisible(canvas, async () => {
     const [view, item] = chooseCardItem(await loadImage(entry), method, objective);
     if (item) {
-      caption.textContent = item.summary ?? (isMissing(item.flip) ? item.caption : `${item.flip} of ${item.n}`);
+      const result = item.column ? `${item.column}: ${item.caption}` : item.caption;
+      const text = item.summary ?? (isMissing(item.flip) ? result : `${item.flip} of ${item.n}`);
+      caption.textContent = item.column && !method ? `${getDisplayName(item.title)}, ${text}` : text;
       await paintThumbnail(canvas, view, item);
     } else if (view) {
       await paintImage(canvas, view);

@@ -1,17 +1,20 @@
 // The view of a single image: navigation, the replay of its orders, and a tile for each result.
 import { describeAnswer } from "./answer.js";
 import { entriesById, loadImage } from "./data.js";
-import { createCanvas, createElement } from "./dom.js";
+import { createCanvas, createElement, isMissing, removeDuplicates } from "./dom.js";
 import { findNeighbours, getFilters } from "./gallery.js";
 import { paintImage, paintInteractions, paintPlayerValues, paintRegion, paintThumbnail, paintWhenVisible } from "./paint.js";
 import { createReplay, stopPlayback } from "./replay.js";
 import { buildHash } from "./route.js";
 import { getDisplayName } from "./styles.js";
 
-const TILES_HELP = "Each order is shown at its flip: the bright players are visible at that step. "
-  + "In the tile of a search's values, a player is brighter the more its pick changes the output. "
-  + "The outlined region is the coalition at the highest point of the insertion curve. "
-  + "For a misclassified image, it is the coalition that makes the target class the prediction, and the rest is dark.";
+// Each sentence is shown only if some item passes its test.
+const TILES_HELP = [
+  [(item) => !isMissing(item.flip), "An order is shown at its flip, which is the step that changes the prediction. The bright parts are visible at that step."],
+  [(item) => item.column && isMissing(item.flip), "Where no flip is known, a part is brighter the higher the method ranks it."],
+  [(item) => item.region && !item.region.cured, "The outlined region is visible at the highest point of the insertion curve."],
+  [(item) => item.region?.cured, "Hiding the dark regions makes the target class the prediction."],
+];
 const SETS_HELP = "The model sees only the bright parts of a tile. The evidence alone gives the predicted class. "
   + "Without the removal set, which is dark, the prediction changes.";
 
@@ -73,13 +76,17 @@ function createViewElements(entry, view, showModelName, query) {
   if (itemsWithCurve.length) elements.push(createReplay(entry, view, itemsWithCurve, query));
 
   const inputTile = createTile("model input", view.answer.title ?? classes, (canvas) => paintImage(canvas, view));
-  const itemTiles = view.items.flatMap((item) => createItemTiles(view, item));
   const showsSets = view.items.some((item) => item.heading); // An audit has sets instead of orders.
+  const help = showsSets ? [SETS_HELP] : TILES_HELP.filter(([applies]) => view.items.some(applies)).map(([, text]) => text);
+  const createTiles = (column) => view.items.filter((item) => (item.column ?? "") === column).flatMap((item) => createItemTiles(view, item));
   elements.push(
     createElement("h2", {}, showsSets ? "What the prediction rests on" : "Orders on the image"),
-    createElement("p", { class: "quiet" }, showsSets ? SETS_HELP : TILES_HELP),
-    createElement("ul", { class: "tiles" }, inputTile, ...itemTiles),
+    createElement("p", { class: "quiet" }, help.join(" ")),
+    createElement("ul", { class: "tiles" }, inputTile, ...createTiles("")),
   );
+  for (const column of removeDuplicates(view.items.map((item) => item.column)).filter(Boolean)) {
+    elements.push(createElement("h3", {}, column), createElement("ul", { class: "tiles" }, ...createTiles(column)));
+  }
   return elements;
 }
 
@@ -93,7 +100,7 @@ function createTile(title, caption, paint) {
 /** Create an item's thumbnail, and tiles for its interactions, values and region if it has them. */
 function createItemTiles(view, item) {
   const method = getDisplayName(item.title);
-  const title = item.heading ?? (item.objective === "mask" ? method : `${method}, ${item.objective}`);
+  const title = item.heading ?? (item.column || item.objective === "mask" ? method : `${method}, ${item.objective}`);
   const tiles = [createTile(title, item.caption, (canvas) => paintThumbnail(canvas, view, item))];
   if (item.links) {
     const picture = createElement("img", { class: "links", src: item.links.picture, alt: "Links between the confirmed pairs" });

@@ -1,7 +1,7 @@
 // The charts that show a search's real curve beside the curve that its players' own values predict.
 import { drawChart } from "./chart.js";
 import { PIXEL_ACTIONS } from "./curves.js";
-import { getLineStyle } from "./styles.js";
+import { getColour } from "./styles.js";
 import { getThemeColour } from "./theme.js";
 
 const CHART_HEIGHT_PX = 250;
@@ -11,7 +11,7 @@ export function showInteractionChart(host) {
   const { title, objective, quantity, x, lines: [real, own], description } = JSON.parse(host.dataset.interactions);
   const render = () => drawChart(host, {
     lines: [
-      { ...real, x, style: { ...getLineStyle(title), dash: [] } },
+      { ...real, x, style: { colour: getColour(title), dash: [] } },
       { ...own, x, style: { colour: getThemeColour("control"), dash: [7, 4] } },
     ],
     xLabel: `fraction of pixels ${PIXEL_ACTIONS[objective]}`,

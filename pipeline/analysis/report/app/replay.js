@@ -6,7 +6,7 @@ import { createCanvas, createElement, createSelect, formatNumber, removeDuplicat
 import { getFilters } from "./gallery.js";
 import { paintCoalition } from "./paint.js";
 import { replaceHash } from "./route.js";
-import { getDisplayName, getLineStyle, toMethodOptions } from "./styles.js";
+import { getColour, getDisplayName, toMethodOptions } from "./styles.js";
 
 const STEP_INTERVAL_MS = 350;
 const CHART_HEIGHT_PX = 260;
@@ -24,8 +24,8 @@ let playback = null;
  */
 export function createReplay(entry, view, items, query) {
   const host = createElement("div", { class: "replayed" });
-  const objectives = removeDuplicates(items.map((item) => item.objective));
-  const state = readState(query ?? new URLSearchParams(), objectives);
+  const columns = removeDuplicates(items.map(getColumn));
+  const state = readState(query ?? new URLSearchParams(), items);
   const saveState = () => {
     if (!query) return;
     const { left, right, objective, quantity, step } = state;
@@ -33,12 +33,16 @@ export function createReplay(entry, view, items, query) {
   };
   const setState = (name, value) => {
     state[name] = value;
-    if (name === "objective") state.step = null;
+    if (name === "column") {
+      // The same methods have other titles under another metric.
+      const findTwin = (title) => items.find((item) => getColumn(item) === value && getDisplayName(item.title) === getDisplayName(title))?.title;
+      Object.assign(state, { left: findTwin(state.left), right: findTwin(state.right), step: null });
+    }
     render();
   };
   const render = () => {
     stopPlayback();
-    const goToStep = renderReplay(host, view, items, state, { objectives, setState, saveState });
+    const goToStep = renderReplay(host, view, items, state, { columns, setState, saveState });
     if (query) host.moveBy = (steps) => goToStep(state.step + steps);
   };
   render();
@@ -47,12 +51,18 @@ export function createReplay(entry, view, items, query) {
   return host;
 }
 
+/** Return the heading under which an item's curve can be compared with others. */
+const getColumn = (item) => item.column || item.objective;
+
 /** Read the initial state from a URL query. Missing methods and a missing step are null. */
-function readState(query, objectives) {
+function readState(query, items) {
+  const left = query.get("a") ?? query.get("method");
+  const ofObjective = items.filter((item) => item.objective === query.get("o"));
+  const candidates = ofObjective.length ? ofObjective : items;
   return {
-    objective: objectives.includes(query.get("o")) ? query.get("o") : objectives[0],
+    column: getColumn(candidates.find((item) => item.title === left) ?? candidates[0]),
     quantity: query.get("q") ?? "probability",
-    left: query.get("a") ?? query.get("method"),
+    left,
     right: query.get("b"),
     step: query.get("k"),
   };
@@ -69,8 +79,9 @@ function chooseItems(items, state) {
 }
 
 /** Fill `host` for the current state, and return a function that moves the replay to a step. */
-function renderReplay(host, view, allItems, state, { objectives, setState, saveState }) {
-  const availableItems = allItems.filter((item) => item.objective === state.objective);
+function renderReplay(host, view, allItems, state, { columns, setState, saveState }) {
+  const availableItems = allItems.filter((item) => getColumn(item) === state.column);
+  state.objective = availableItems[0].objective;
   const items = chooseItems(availableItems, state);
   const curves = items.map(decodeCurve);
   const lastStep = Math.max(...curves.map((curve) => curve.fraction.length - 1));
@@ -93,8 +104,8 @@ function renderReplay(host, view, allItems, state, { objectives, setState, saveS
     createElement(
       "form",
       { class: "controls", "aria-label": "replay settings" },
-      createControl("objective", "objective", toOptions(objectives)),
-      createControl("quantity", "quantity", quantities.map((name) => [name, QUANTITY_NAMES[name]])),
+      ...(columns.length > 1 ? [createControl("curve", "column", toOptions(columns))] : []),
+      ...(quantities.length > 1 ? [createControl("quantity", "quantity", quantities.map((name) => [name, QUANTITY_NAMES[name]]))] : []),
     ),
     createElement("div", { class: "stage" }, ...panels),
     createElement("div", { class: "player" }, playButton, slider),
@@ -132,7 +143,7 @@ function drawReplayChart(host, items, curves, { left, right, objective, quantity
   const lines = items.map((item, i) => ({
     // A trailing space keeps the labels distinct when both sides show the same method.
     title: getDisplayName(item.title) + (i && left === right ? " " : ""),
-    style: { ...getLineStyle(item.title), dash: i ? [7, 4] : [] },
+    style: { colour: getColour(item.title), dash: i ? [7, 4] : [] },
     x: curves[i].fraction,
     mean: curves[i][quantity],
     dot: step,
@@ -142,7 +153,7 @@ function drawReplayChart(host, items, curves, { left, right, objective, quantity
     xLabel: `fraction of pixels ${objective === "deletion" ? "deleted" : "inserted"}`,
     yLabel: QUANTITY_NAMES[quantity],
     yRange: getYRange(quantity),
-    description: `${QUANTITY_NAMES[quantity]} of ${left} and ${right} along ${objective}`,
+    description: `${QUANTITY_NAMES[quantity]} of ${getDisplayName(left)} and ${getDisplayName(right)} along ${objective}`,
     height: CHART_HEIGHT_PX,
   });
 }

@@ -1,0 +1,152 @@
+"""Build the report's tables of what the main tables leave out, for one setup at a time."""
+
+import math
+from collections.abc import Sequence
+from itertools import groupby
+from typing import NamedTuple
+
+from ...analysis.report.method_styles import MethodStyles
+from ...analysis.report.tables import Table, format_interval, format_number
+from ...core.system.counts import join_words
+from ..analysis.aggregate import CurvesAggregate
+from ..analysis.best_method import BestMethod
+from ..analysis.metric_grid import GridMethod
+from ..analysis.summaries import Summary
+from .table_columns import TableColumn, TableColumns
+
+AUC_HEADINGS = {"auc_probability": "AUC of the probability", "auc_top1": "top-1 AUC"}
+
+
+class SetupDetails(NamedTuple):
+    """The tables that belong to one main table. The tables of one column have its title."""
+
+    setup: str
+    comparisons: list[Table]
+    statistics: list[Table]
+    controls: Table
+    costs: Table
+
+
+def build_details(aggregate: CurvesAggregate, columns: TableColumns) -> list[SetupDetails]:
+    """Return the paired comparisons, the further statistics, the controls and the costs."""
+    verdicts = {verdict.labels: verdict for verdict in aggregate.verdicts if not verdict.conflict}
+    details = []
+    for _, grouped in groupby(columns, key=lambda column: id(column.table)):
+        own = list(grouped)
+        comparisons = [
+            _build_comparisons(column, verdicts[column.content.labels])
+            for column in own
+            if column.content.labels in verdicts
+        ]
+        statistics = [table for table in map(_build_statistics, own) if table.rows]
+        details.append(
+            SetupDetails(
+                own[0].setup, comparisons, statistics, _build_controls(own), _build_costs(own)
+            )
+        )
+    return details
+
+
+def _build_comparisons(column: TableColumn, verdict: BestMethod) -> Table:
+    """Compare each method of a column with the method that has the best mean."""
+    verdict = name_methods(verdict, column)
+    rows = [
+        [
+            rival.title,
+            rival.difference_text,
+            f"{rival.n_worse} of {rival.n}",
+            "no" if rival.tied else "yes",
+            "-" if rival.more_images is None else f"{rival.more_images:,}",
+        ]
+        for rival in verdict.rivals
+    ]
+    heads = ["method", f"behind {verdict.title} by", "images on which it is worse"]
+    heads += ["significant", "more images needed"]
+    return Table(heads, rows, column.title).drop_empty_cells()
+
+
+def name_methods(verdict: BestMethod, column: TableColumn) -> BestMethod:
+    """Give the methods of a verdict the names of their rows in the main table."""
+    titles = {x.title: column.name_method(x.full_title) for x in (verdict, *verdict.rivals)}
+    return verdict.rename(titles.__getitem__)
+
+
+def _build_statistics(column: TableColumn) -> Table:
+    """List what else the curves of a column give, without the column's own means."""
+    cells = [cell for _, _, cell in column.rows]
+    aucs = [
+        name
+        for name in AUC_HEADINGS
+        if not all(
+            math.isnan(cell.summary[name]) or math.isclose(cell.summary[name], cell.mean)
+            for cell in cells
+        )
+    ]
+    rows = [
+        [
+            name,
+            *(format_interval(cell.summary, auc) for auc in aucs),
+            format_number(cell.summary["flip"], ".1f"),
+        ]
+        for name, _, cell in column.rows
+    ]
+    heads = ["method", *(AUC_HEADINGS[auc] for auc in aucs), "steps until the flip"]
+    return Table(heads, rows, column.title).drop_empty_cells()
+
+
+def _build_controls(columns: Sequence[TableColumn]) -> Table:
+    """List every control that the main table folds into its row `best control`."""
+    table = columns[0].table
+    rows = []
+    for control in table.grid.controls:
+        cells = [control.cells[column.index] for column in columns]
+        means = [{"x": cell.mean, "x_low": cell.low, "x_high": cell.high} for cell in cells]
+        name = table.aggregate.styles.format_title(control.title)
+        rows.append([name, *(format_interval(mean, "x") for mean in means)])
+    return Table(["control", *(column.heading for column in columns)], rows).drop_empty_cells()
+
+
+def _build_costs(columns: Sequence[TableColumn]) -> Table:
+    """List the time of each order, and also its passes if the main table adds up two orders."""
+    table = columns[0].table
+    orders = [(x, _list_orders(x)) for x in table.grid.listed_methods]
+    shows_passes = any(len(summaries) > 1 for _, summaries in orders)
+    rows = []
+    for method, summaries in orders:
+        name = table.aggregate.styles.format_title(method.title)
+        for summary in summaries:
+            label = f"{name}, {summary['objective']} order" if len(summaries) > 1 else name
+            passes = format_number(summary["evaluations"], ",.0f") if shows_passes else "-"
+            rows.append([label, passes, format_number(summary["seconds"], ".2f")])
+    note = "The seconds are the method's share of the device's time, without the scoring."
+    return Table(
+        ["method", "passes per image", "seconds per image"], rows, note=note
+    ).drop_empty_cells()
+
+
+def _list_orders(method: GridMethod) -> list[Summary]:
+    """Return a summary for each order that a method computes, from the cell with most images."""
+    by_objective: dict[str, Summary] = {}
+    for cell in sorted(method.cells, key=lambda cell: -cell.n):
+        if cell.n:
+            by_objective.setdefault(cell.summary["objective"], cell.summary)
+    summaries = list(by_objective.values())
+    return summaries if any(map(_has_two_orders, summaries)) else summaries[:1]
+
+
+def _has_two_orders(summary: Summary) -> bool:
+    """Check whether the cost of a method adds up an insertion and a deletion order."""
+    return summary["evaluations_total"] > summary["evaluations"]
+
+
+def describe_added_passes(styles: MethodStyles, summaries: Sequence[Summary]) -> str:
+    """Explain the costs of the methods that have two orders, if any have."""
+    methods = dict.fromkeys(x["method"] for x in summaries if _has_two_orders(x))
+    names = list(map(styles.format_title, methods))
+    if not names:
+        return ""
+    verb = "searches" if len(names) == 1 else "search"
+    return (
+        f"{join_words(names)} {verb} once for insertion and once for deletion, and the forward "
+        "passes of both searches are added."
+    )
