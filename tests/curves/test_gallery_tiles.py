@@ -140,7 +140,7 @@ def test_best_prefix_is_the_first_nonempty_maximum():
     assert find_best_prefix(row | {"top1": [True, *[False] * 4]}, top1=True) == 0
 
 
-def test_tile_without_a_replayable_curve_shows_its_measure(build_tiles):
+def test_tile_without_a_replayable_curve_shows_its_value_under_its_column(build_tiles):
     no_curve = dict.fromkeys(
         ("fraction", "probability", "top1", "auc_probability", "auc_top1", "flip")
     )
@@ -150,7 +150,8 @@ def test_tile_without_a_replayable_curve_shows_its_measure(build_tiles):
     pixel_row = make_curve_row("a", "g", "search", judge="pixel_steps(pixels=224)", flip=190)
     pixel_row |= {"measure": "auc_probability", "value": 0.5}
     tiles = build_tiles(fidelity_row | no_curve, pixel_row, metrics={"g": PIXEL_STEPS})
-    assert [tile["caption"] for tile in tiles] == ["mu_fidelity 0.250", "auc_probability 0.500"]
+    assert [tile["caption"] for tile in tiles] == ["value 0.250", "value 0.500"]
+    assert tiles[0]["column"].startswith("mu") and tiles[1]["column"].startswith("insertion AUC")
     assert not any("fraction" in tile for tile in tiles), "These tiles have no curve to replay."
 
 

@@ -175,12 +175,13 @@ def test_sweep_has_the_same_titles_in_all_outputs(sweep):
     views = list_views(section)
     for title in expected:
         assert any(curve.name.title == title for curve in section.curves), "legend"
-        assert f"<td>{title}<td>" in section.html, "table"
+        row_name = re.sub(", (resnet18|vgg19)", "", title)  # Each model has its own table.
+        assert f"<td>{row_name}<td>" in section.html, "table"
         assert any(i["title"] == title for view in views for i in view["items"]), "gallery"
         assert all(title in chart.lines for chart in study.charts)
         assert f"insertion/{title}/auc_probability_low" in study.numbers
     assert sorted(view["model"] for view in views) == ["resnet18", "vgg19"]
-    assert "<th>model<th>" in section.html and "players patch14" in section.html
+    assert re.findall("<h3>model (resnet18|vgg19)</h3>", section.html)[:2] == ["resnet18", "vgg19"]
     assert section.models == ["resnet18", "vgg19"] and section.datasets == ["toy"]
 
 

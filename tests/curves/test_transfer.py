@@ -446,5 +446,5 @@ def test_transfer_into_the_source_directory_works_with_all_commands(
     assert f"random_0, {source_name} " in summary_text
     assert f"random_0, {scoring_name}, order of {source_name} " in summary_text
     page = (tmp_path / "report" / "index.html").read_text()
-    assert "<th>order of" in page
+    assert f", order of {source_name}<td>" in page
     assert {len(image["views"]) for image in read_inline_images(page)} == {0, 2}

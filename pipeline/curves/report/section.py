@@ -221,7 +221,7 @@ def _describe_method_styles(
     """
     styles = {}
     for group in (*aggregate.groups, *aggregate.pooled_groups):
-        name = columns.find(group.summary).name_method(group.name.title)
+        name = columns.find_group(group.summary["fingerprint"]).name_method(group.name.title)
         colour = aggregate.styles.colours[group.name.method]
         styles[group.name.title] = {"name": name, "colour": colour}
     titles_by_choice: dict[str, str] = {}

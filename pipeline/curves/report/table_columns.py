@@ -111,8 +111,9 @@ class TableColumns:
         return self._by_labels.get(labels) or self._by_labels[labels._replace(objective="")]
 
     def find_group(self, fingerprint: str, objective: str | None = None) -> TableColumn:
-        """Return the column of a group, or the first column with a fingerprint."""
-        return self.find(self._summaries[fingerprint, objective])
+        """Return the column of a group, or else the first column with its fingerprint."""
+        summaries = self._summaries
+        return self.find(summaries.get((fingerprint, objective)) or summaries[fingerprint, None])
 
     def name_method(self, fingerprint: str) -> str:
         """Return the name of the method that has produced the rows with a fingerprint."""

@@ -311,18 +311,15 @@ def test_images_in_a_chunk_are_loaded_from_beside_the_page(tab):
 
 
 def test_clicking_a_header_sorts_the_table_in_both_directions(tab):
-    table = tab.locator("table.sortable", has=tab.locator("td.marked"))
-    head = table.locator("th", has_text="AUC probability")
+    tab.get_by_text("Further statistics of the curves").click()
+    table = tab.get_by_role("region", name="further statistics, deletion AUC").locator("table")
+    head = table.locator("th", has_text="steps until the flip")
     for direction in ("ascending", "descending"):
         head.get_by_role("button").click()
         assert head.get_attribute("aria-sort") == direction
-        column = [
-            cell.split()[0]
-            for cell in table.locator("td.marked, td:nth-child(3)").all_inner_texts()
-        ]
-        numbers = [float(cell) for cell in column]
+        numbers = list(map(float, table.locator("td:last-child").all_inner_texts()))
         assert numbers == sorted(numbers, reverse=direction == "descending")
-        assert len(numbers) == 6  # The two seeds of the random order share their rows.
+        assert len(set(numbers)) == 3  # The two seeds of the random order share their row.
 
 
 def test_the_first_screen_has_the_table_and_both_curves_side_by_side(tab):
@@ -366,6 +363,45 @@ def test_curves_switch_between_quantities_and_images(tab):
     legend.first.click()
     assert legend.first.get_attribute("aria-pressed") == "false"
     read_canvas(tab, ".curves canvas", differs_from=before)
+
+
+def test_each_metric_has_its_own_charts_and_replays(browser, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    paper.create_project(2)
+    paper.run("methods=[saliency,gradcam,controls]", "metrics=[regions,moxi,sparseness]")
+    with browser.new_page() as page:
+        errors = []
+        page.on("pageerror", lambda error: errors.append(str(error)))
+        page.goto(f"file://{tmp_path}/run/report/index.html")
+        columns = [x.replace("\xa0", " ") for x in page.locator(".metrics th").all_inner_texts()]
+        assert page.locator(".curves h3").all_inner_texts() == columns[1:5]
+        quantities = page.locator(".curves").get_by_label("quantity", exact=True).all()
+        assert [select.input_value() for select in quantities] == ["probability", "top1"]
+
+        legend = page.locator(".curves .legend").first
+        shown, hidden = (legend.locator(f"[aria-pressed={x}]") for x in ("true", "false"))
+        best_control = page.locator(".metrics .control td").nth(1).inner_text().split("\n")[-1]
+        assert {x.strip() for x in shown.all_inner_texts()} == {
+            "Saliency",
+            "Grad-CAM",
+            best_control,
+        }
+        count_series = "x => x.parentNode.plot.series.slice(1).filter(y => y.show).length"
+        assert legend.evaluate(count_series) == 3 * 3  # Each line has the two edges of its band.
+        hidden.first.click()
+        assert legend.evaluate(count_series) == 4
+        quantities[0].select_option("log_odds")
+        assert shown.count() == 4
+
+        navigate(page, "#/images")
+        methods = page.get_by_label("method", exact=True).locator("option").all_inner_texts()
+        assert len(methods) == len(set(methods)) == 8 and not any("," in x for x in methods)
+        page.locator("[data-cards=images] a").first.click()
+        replayed = page.get_by_label("order of", exact=True)
+        replayed.select_option(label="Saliency")
+        page.get_by_label("curve", exact=True).select_option(index=3)
+        assert replayed.locator("option:checked").inner_text() == "Saliency"
+        assert replayed.locator("option").count() == 7 and errors == []
 
 
 def test_links_open_their_views_and_images(tab):
