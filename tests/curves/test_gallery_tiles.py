@@ -151,7 +151,7 @@ def test_tile_without_a_replayable_curve_shows_its_value_under_its_column(build_
     pixel_row |= {"measure": "auc_probability", "value": 0.5}
     tiles = build_tiles(fidelity_row | no_curve, pixel_row, metrics={"g": PIXEL_STEPS})
     assert [tile["caption"] for tile in tiles] == ["value 0.250", "value 0.500"]
-    assert tiles[0]["column"].startswith("mu") and tiles[1]["column"].startswith("insertion AUC")
+    assert "mu-fidelity" in tiles[0]["column"] and tiles[1]["column"].startswith("insertion AUC")
     assert not any("fraction" in tile for tile in tiles), "These tiles have no curve to replay."
 
 
