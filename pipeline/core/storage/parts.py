@@ -118,12 +118,17 @@ def _find_group_ends(table: pa.Table) -> list[int]:
 
 
 def get_part_prefix(rows: pa.Table) -> str:
-    """Derive the start of a Parquet file's name from its dataset.
+    """Derive the start of a Parquet file's name from its dataset and its width, as in `pets-w049`.
 
-    The table must have a row. Without the column `dataset`, the prefix is "rows".
+    DuckDB takes the columns of the first file by name, and fails if a later file lacks any of them.
+    The width sorts a dataset's files with fewer columns first. That includes the names without a
+    width, which continue with a hexadecimal digit.
+
+    The table must have a row. Without the column `dataset`, the prefix begins with "rows".
     """
     name = str(rows["dataset"][0]) if "dataset" in rows.column_names else "rows"
-    return "".join(char if char.isalnum() or char in "-_" else "_" for char in name)
+    safe_name = "".join(char if char.isalnum() or char in "-_" else "_" for char in name)
+    return f"{safe_name}-w{rows.num_columns:03d}"
 
 
 @contextmanager

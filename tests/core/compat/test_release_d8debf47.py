@@ -10,8 +10,10 @@ curves, the ranks, the locks, the progress and all tables but `results.csv` were
 import csv
 import json
 import shutil
+import uuid
 from pathlib import Path
 
+import duckdb
 import pyarrow.parquet as pq
 import pytest
 
@@ -132,6 +134,16 @@ def test_whole_curves_replace_the_estimates_and_no_method_runs(monkeypatch):
     rows = pixel_quorum.load_comparison("estimates").rows
     assert rows["status"].to_pylist() == ["ok"] * N_ROWS["estimates"]
     assert rows["stride"].null_count == rows.num_rows
+
+
+def test_duckdb_reads_stored_rows_and_new_rows_with_more_columns_as_one_table(monkeypatch):
+    draw = uuid.uuid4  # The random part of a new file's name begins with 0000, to sort first.
+    monkeypatch.setattr(uuid, "uuid4", lambda: uuid.UUID(int=draw().int >> 16))
+    assert run_job_inline("run", *TIMM_NETWORK, "methods=[narrow_center]", "out=estimates") == 0
+    files = list(Path("estimates/results").glob("*.parquet"))
+    assert len({len(pq.read_schema(file)) for file in files}) == 2
+    rows = duckdb.read_parquet("estimates/results/**/*.parquet").fetchall()
+    assert len(rows) == sum(pq.read_metadata(file).num_rows for file in files) > N_ROWS["estimates"]
 
 
 def test_a_stored_part_and_a_new_part_join_to_the_stored_table():

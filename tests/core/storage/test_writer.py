@@ -52,7 +52,7 @@ def test_seal_merges_groups_into_sorted_part_with_provenance(run):
     row_writer.seal()
     row_writer.seal()  # No new rows are staged.
     (name,) = run.list_parts()
-    assert name == f"toy-{row_writer.name}-000001.parquet"
+    assert name == f"toy-w0{len(CURVES.schema)}-{row_writer.name}-000001.parquet"
     assert [row["key"] for row in run.read_rows(name)] == ["a", "b"]
     assert (
         run.read_all_metadata() == [json.loads(json.dumps(make_provenance("f")))] and METADATA_KEY
