@@ -33,7 +33,10 @@ logger = logging.getLogger(__name__)
 
 FREE_OF_COMPUTATION = (*INCIDENTAL_FIELDS, "metric.component", "metric.heatmap_rules")
 """The fields in which two results of one computation may differ. A label stands for the metric."""
-RELEASE_CAUSE = "Its settings are equal, but another release or other files have computed it."
+RELEASE_CAUSE = (
+    "Its settings are equal, but the method or its metric comes from another release or has read "
+    "other files."
+)
 REPEAT_ADVICE = "Repeat the command of the outdated directory, or leave it out."
 
 _Versions = dict[str, dict[str, set[str]]]
