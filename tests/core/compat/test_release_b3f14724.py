@@ -16,6 +16,7 @@ import torch
 
 from pipeline.api import load_findings, load_repair
 from pipeline.attribution.methods.fast import Fast
+from pipeline.curves.rows import SCHEMA
 from pipeline.runtime.run.reuse import current_rows
 from tests.support import pets
 from tests.support.commands import run_job_inline
@@ -47,8 +48,8 @@ def read_curves(out="curves"):
 
 
 def drop_new_columns(rows):
-    empty = dict.fromkeys(("stride", "correct", "counts", "smoothed"))
-    empty |= dict.fromkeys(f"mosaic_{name}" for name in ("cell", "shards", "keys", "heat"))
+    """Leave out the columns that a run completes. Any other missing column counts as null."""
+    empty = dict.fromkeys(set(SCHEMA.names) - set(NEW_COLUMNS))
     return [empty | {name: row[name] for name in row.keys() - NEW_COLUMNS} for row in rows]
 
 
