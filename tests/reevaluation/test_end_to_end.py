@@ -102,7 +102,7 @@ def test_changed_weights_are_a_regression_until_promoted(workspace, capsys, shar
     page = (out / "report" / "reevaluation.html").read_text()
     for image_name in verdict["changed_most"][:3]:
         assert f"<h3>{image_name.partition('/')[2]}: " in page
-    assert "now: saliency" in page and "baseline: saliency" in page
+    assert "now: Saliency" in page and "baseline: Saliency" in page
     rows = pq.read_table(out / "drift.parquet")
     assert set(rows["against_model"].to_pylist()) == {"v1"}
     assert len(rows) == 4 * N_IMAGES  # two methods, two objectives
