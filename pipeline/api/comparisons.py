@@ -64,10 +64,13 @@ class MethodComparison:
             `curve_points`, `is_estimate` and `is_coarse` say how they were obtained.
         edits: The paired `difference` of each edited method from its previous version, between
             `low` and `high`, as in `edits.parquet`.
+        seeds: One row for each method and metric with several seeds, as in `tables/seeds.csv`.
+            `sd` is the sample standard deviation between the means of the `seeds`.
+        notes: The warnings about the cells of a sweep, such as empty heatmaps or failed images.
     """
 
     def __init__(self, aggregate: CurvesAggregate, options: AggregationOptions):
-        self._views = build_views(aggregate)
+        self._views = build_views(aggregate, has_files=False)
         run = aggregate.stored_rows.run
         self._rows = FrozenRows(run)
         summaries = [group.summary for group in aggregate.groups]
@@ -91,6 +94,9 @@ class MethodComparison:
         self.aucs: pa.Table = build_typed_table(add_sweep_columns(summaries, options.cells))
         self.curves: pa.Table = build_curves_table(aggregate)
         self.edits: pa.Table = build_typed_table(aggregate.edits)
+        seeds, notes = map(self._views.sections.get, ("seeds", "notes"))
+        self.seeds: pa.Table = build_typed_table(seeds.table.records if seeds else [])
+        self.notes: list[str] = list(notes.paragraphs) if notes else []
 
     @cached_property
     def rows(self) -> pa.Table:

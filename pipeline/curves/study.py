@@ -38,6 +38,8 @@ from .analysis.paper_tables import PUBLISHED_COLUMNS
 from .analysis.summaries import OBJECTIVE_SPECIFIC_COLUMNS, GroupSummary, Summary
 from .evaluation import Evaluation
 from .report.assumptions import format_statement, state_table
+from .report.cells import format_sweep
+from .report.column_titles import build_column_titles
 from .report.image_figure import build_tracker_samples
 from .report.interactions import (
     build_interaction_charts,
@@ -100,7 +102,7 @@ def summarize_curves(
     rows_by_file["edits"] = aggregate.edits
     for name, rows in rows_by_file.items():
         extra_files[name] = build_typed_table(rows) if rows else None
-    sweep_tables = {name: view.table for name, view in views.sweeps.items() if view.table.rows}
+    sweep_tables = {name: view.table for name, view in views.sections.items() if view.table.rows}
     subject = aggregate.subject.text
     files = {
         name: replace(x, subject=x.subject or subject)
@@ -111,7 +113,9 @@ def summarize_curves(
         run=run,
         name="summary",
         rows=[group.summary for group in aggregate.groups],
-        terminal_text=format_terminal_text(views, tables),
+        terminal_text="\n\n".join(
+            [format_terminal_text(views, tables), *format_sweep(views.supplements.values())]
+        ),
         main_result=format_main_result(views),
         tables=files,
         subject=subject,
@@ -152,6 +156,7 @@ def _collect_texts(views: ResultViews) -> dict[str, str]:
     )
     texts["curves/magnitudes"] = list_marked_curves(aggregate)
     texts |= {f"{name}/verdict": " ".join(view.paragraphs) for name, view in views.sweeps.items()}
+    texts |= {f"{name}/legend": view.table.title for name, view in views.sections.items()}
     for name, table in views.metric_tables.items():
         texts[f"{name}/protocol"] = describe_protocol(aggregate, table.grid)
         texts[f"{name}/statement"] = format_statement(aggregate, table.grid)
@@ -239,6 +244,8 @@ def _build_panels(
         for name, view in views.sweeps.items()
         if view.table.records
     }
+    for name, view in views.supplements.items():
+        panels[f"{name}/table"] = Panel("table", view.table.records)
     for name, metric_table in views.metric_tables.items():
         panels[f"{name}/table"] = Panel("table", metric_table.list_display_records())
         panels[f"{name}/values"] = Panel("table", metric_table.list_records())
@@ -301,7 +308,18 @@ def _build_cell_score(aggregate: CurvesAggregate, group: GroupSummary) -> CellSc
         contradicted_by=aggregate.table_cells.get(row_id, GridCell()).contradicted_by,
         is_weak=row_id in aggregate.weak_groups,
         shared_name=measure_name if has_twin else "",
+        display_name=_name_cell_score(aggregate, summary),
     )
+
+
+def _name_cell_score(aggregate: CurvesAggregate, summary: Summary) -> str:
+    """Name a group's method and metric for people, or return "" if no main table has the group."""
+    for column in (column for grid in aggregate.metric_grids for column in grid.columns):
+        is_same_curve = column.objective in (None, summary["objective"])
+        if is_same_curve and summary["fingerprint"] in column.fingerprints:
+            (title,) = build_column_titles([column])
+            return f"{aggregate.styles.format_title(summary['method'])}: {title}"
+    return ""
 
 
 STUDY = Study(

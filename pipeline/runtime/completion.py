@@ -1,6 +1,7 @@
 """Compute the missing rows of any study for a command, track the run, and print its outcome."""
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from shlex import quote
 from typing import TYPE_CHECKING, Any
 
@@ -136,7 +137,10 @@ def compute_sweep(
     results = run_sweep(study, kind, sweep, check_and_prepare, record_command, complete)
     total = results.total
     if total.computed_images:
-        print(total.format_summary())
+        print(replace(total, remarks=()).format_summary())
+    for line in results.list_remarks():
+        print(line)
+    if total.computed_images:
         first_settings = next(result.cell.settings for result in results.cells if result.outcome)
         with tracking.track_evaluation(first_settings) as log_outcome:
             log_outcome(total)

@@ -6,7 +6,8 @@ import numpy as np
 import pytest
 
 from pipeline.curves.analysis.aggregate import aggregate_curves
-from pipeline.curves.report.cells import build_sweep_views, format_sweep
+from pipeline.curves.report.cells import format_sweep
+from pipeline.curves.report.views import build_views
 from pipeline.runtime.sweep import CellRecord
 from pipeline.runtime.sweep.cell_names import name_cells
 from pipeline.studies.base import AggregationOptions
@@ -26,6 +27,10 @@ def make_cell(model, aucs, *, n=12, options=None, change=lambda image: {}, **col
         config = {"methods": {method: RANDOM}} if method == "random_0" else {}
         parts.append((rows, make_provenance(fingerprint, method, **config)))
     return parts, CellRecord(options or {"model": model}, fingerprints)
+
+
+def build_sweep_views(aggregate):
+    return build_views(aggregate).sweeps
 
 
 def aggregate_cells(out, *cells):

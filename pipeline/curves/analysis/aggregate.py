@@ -17,7 +17,8 @@ from ...attribution.metrics.direction import get_direction_sign
 from ...core.storage import RunDir
 from ...studies.base import AggregationOptions
 from .best_method import BestMethod, find_best_methods
-from .cells import Cell, Ranking, collect_cells, rank_in_cells
+from .cell_index import CellIndex
+from .cells import Cell, MetricRankings, Ranking, collect_cells, rank_by_metric, rank_in_cells
 from .comparison_groups import ScoredRows, build_comparison_groups
 from .comparisons import Comparisons, compare_methods, find_conclusions
 from .curve_sums import CurveReadings, read_curves
@@ -36,6 +37,7 @@ from .pairs import PairSummary, summarize_pairs
 from .paper_tables import build_paper_tables, build_published_columns, collect_published_entries
 from .row_settings import RowSettings, collect_metric_names
 from .row_values import Failures, read_row_values
+from .seed_deviations import SeedDeviation, measure_seed_deviations
 from .subject import Subject
 from .sufficiency import Sufficiency, measure_sufficiency
 from .summaries import GroupSummarizer, GroupSummary, Summary
@@ -47,13 +49,15 @@ class TableAggregate:
 
     Attributes:
         metric_grids: The methods by metrics, for each model and dataset.
-        cells: The cells of a sweep, if the rows come from one.
+        cells: The cells of a sweep under their first metric, if the rows come from one.
+        cell_index: The cells of a sweep to which each fingerprint belongs.
         edits: The differences of edited methods from their previous versions.
         styles: The display name and the colour of each method.
     """
 
     metric_grids: list[MetricGrid]
     cells: list[Cell]
+    cell_index: CellIndex
     edits: list[Edit]
     styles: MethodStyles
     confidence: float
@@ -78,6 +82,8 @@ class CurvesAggregate(TableAggregate):
         pairs: The results of `banzhaf_pairs`, for each model and setting.
         masking_comparisons: The methods whose orders were scored under several maskings.
         cell_rankings: The ranking of the methods in those cells, for each objective.
+        metric_rankings: The same for each metric.
+        seed_deviations: The deviation between the seeds of each method, for each metric.
         model_comparisons: The cells that differ only in their model.
         quantity: The column of the summary by which the methods are compared.
     """
@@ -98,6 +104,8 @@ class CurvesAggregate(TableAggregate):
     pairs: list[PairSummary]
     masking_comparisons: list[MaskingComparison]
     cell_rankings: list[Ranking]
+    metric_rankings: list[MetricRankings]
+    seed_deviations: list[SeedDeviation]
     model_comparisons: list[ModelComparison]
     quantity: str
     options: AggregationOptions
@@ -186,6 +194,7 @@ def aggregate_curves(
             options,
         ),
         cells=collect_cells(scored_rows, options.cells),
+        cell_index=CellIndex.from_records(options.cells, scored_rows.names),
         edits=compare_with_previous_versions(scored_rows, confidence),
         styles=_load_styles(scored_rows, options),
         confidence=confidence,
@@ -210,7 +219,10 @@ def aggregate_curves(
         scored_rows, curves.has_curve_N, options, partial(report_progress, "Measuring interactions")
     )
     pairs = summarize_pairs(scored_rows, confidence)
-    weak = find_weak_groups(table.metric_grids, scored_rows)
+    grids, cell_index = table.metric_grids, table.cell_index
+    weak = find_weak_groups(grids, scored_rows)
+    masking_comparisons = compare_under_maskings(scored_rows, comparison_groups, options)
+    labels = cell_index.label_parts([(x.fingerprints, x.group_label) for x in masking_comparisons])
     return CurvesAggregate(
         **vars(table),
         groups=list(groups.values()),
@@ -227,8 +239,13 @@ def aggregate_curves(
         sufficiency=measure_sufficiency(scored_rows, curves.columns["flip"], mean_forwards),
         interactions=interactions,
         pairs=pairs.summaries,
-        masking_comparisons=compare_under_maskings(scored_rows, comparison_groups, options),
+        masking_comparisons=[
+            replace(comparison, group_label=label)
+            for comparison, label in zip(masking_comparisons, labels, strict=True)
+        ],
         cell_rankings=rank_in_cells(table.cells, weak, confidence),
+        metric_rankings=rank_by_metric(scored_rows, options.cells, grids, weak, confidence),
+        seed_deviations=measure_seed_deviations(scored_rows, grids, cell_index),
         model_comparisons=compare_models(table.cells, interactions, pairs.row_shares, confidence),
         quantity=options.quantity,
         options=options,

@@ -19,6 +19,7 @@ from ...inference.game import OBJECTIVES
 from ...runtime.sweep.cell_names import name_cells
 from .comparison_groups import GROUP_HEADINGS, ComparisonGroup, ScoredRows, build_comparison_groups
 from .marks import Conflict, check_lead, choose_reference, decide_marks
+from .metric_grid import GridColumn, MetricGrid
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -36,6 +37,11 @@ class Cell:
     options: Mapping[str, str]
     scored_rows: ScoredRows
     is_shared: bool
+
+    @property
+    def fingerprints(self) -> set[str]:
+        """The fingerprints of its rows."""
+        return {key["fingerprint"] for key in self.scored_rows.keys}
 
     @cached_property
     def groups(self) -> dict[str, ComparisonGroup]:
@@ -66,12 +72,14 @@ class MethodPair:
         leads: The mean lead on their common images, which is negative where `second` is better. A
             cell is left out if the displayed means contradict that lead.
         significant: The cells in which the lead differs from 0 significantly.
+        are_controls: Whether both methods ignore the model, which makes the pair less important.
     """
 
     first: str
     second: str
     leads: Mapping[str, float]
     significant: Sequence[str]
+    are_controls: bool
 
     def list_cells(self, sign: int) -> list[str]:
         """Return the cells in which `first` is ahead for a `sign` of 1, or behind for -1."""
@@ -104,6 +112,27 @@ class Ranking:
     conflicts: Mapping[str, Conflict]
 
 
+@dataclass(frozen=True, kw_only=True)
+class MetricRankings:
+    """The methods by cells under one metric.
+
+    Attributes:
+        metric: The metric's name, which is that of the first cell if the sweep varies the metric.
+        columns: The columns of the main tables that hold these results.
+        rankings: One ranking for each curve. A metric without a curve has only one ranking.
+    """
+
+    metric: str
+    columns: Sequence[GridColumn]
+    cells: Sequence[Cell]
+    rankings: Sequence[Ranking]
+
+    @property
+    def has_curve(self) -> bool:
+        """Whether the objectives of the rankings are curves."""
+        return self.columns[0].objective is not None
+
+
 @dataclass
 class _JoinedRecords:
     """The fingerprints of the records that have the same options and labels."""
@@ -114,14 +143,78 @@ class _JoinedRecords:
 
 
 def collect_cells(scored_rows: ScoredRows, records: Sequence[CellRecord]) -> list[Cell]:
-    """Return the cells that have results, or none if the sweep has only one."""
+    """Return the cells that have results in their first metric, or none if there is only one."""
     joined = _join_records(scored_rows, records)
+    cells = _build_cells(scored_rows, joined, _name_distinctly(joined))
+    return cells if len(cells) > 1 or any(cell.is_shared for cell in cells) else []
+
+
+def rank_by_metric(
+    scored_rows: ScoredRows,
+    records: Sequence[CellRecord],
+    grids: Sequence[MetricGrid],
+    weak: Container[tuple[str, str]],
+    confidence: float,
+) -> list[MetricRankings]:
+    """Rank the methods in each cell under each metric, in the order in which these are listed.
+
+    If each cell has one metric, the sweep may vary it. Its cells then stay side by side, except
+    that metrics without a curve are kept apart from the curves.
+    """
+    columns = [column for grid in grids for column in grid.columns]
+    column_of = {fingerprint: column for column in columns for fingerprint in column.fingerprints}
+    joined = _join_records(scored_rows, records, keeps_all_metrics=True)
+    if len(joined) < 2:
+        return []
+    names = _name_distinctly(joined)
+    metrics = [
+        {x: column_of[x].metric for x in entry.fingerprints.values() if x in column_of}
+        for entry in joined
+    ]
+    has_several_metrics = any(len(set(own.values())) > 1 for own in metrics)
+    fingerprints_by_table: dict[tuple[str, bool], set[str]] = {}
+    for fingerprint, metric in (item for own in metrics for item in own.items()):
+        table = metric * has_several_metrics, column_of[fingerprint].objective is None
+        fingerprints_by_table.setdefault(table, set()).add(fingerprint)
+    results = []
+    for (_, is_curveless), fingerprints in fingerprints_by_table.items():
+        selected = [
+            replace(x, fingerprints={k: v for k, v in x.fingerprints.items() if v in fingerprints})
+            for x in joined
+        ]
+        cells = _build_cells(scored_rows, selected, names)
+        cells = list(map(_join_objectives, cells)) if is_curveless else cells
+        shown = set().union(*(cell.fingerprints for cell in cells))
+        own = [column for column in columns if shown & column.fingerprints]
+        if cells:
+            rankings = rank_in_cells(cells, weak, confidence)
+            results.append(
+                MetricRankings(metric=own[0].metric, columns=own, cells=cells, rankings=rankings)
+            )
+    return results
+
+
+def _join_objectives(cell: Cell) -> Cell:
+    """Put all methods under one objective, as the main table does for a metric without curves."""
+    rows = cell.scored_rows
+    chosen: dict[str, int] = {}
+    for index, key in enumerate(rows.keys):
+        if key["objective"] == OBJECTIVES[0] or key["fingerprint"] not in chosen:
+            chosen[key["fingerprint"]] = index
+    rows = _keep_groups(rows, list(chosen.values()))
+    keys = [{**key, "objective": OBJECTIVES[0]} for key in rows.keys]
+    return replace(cell, scored_rows=replace(rows, keys=keys))
+
+
+def _build_cells(
+    scored_rows: ScoredRows, joined: Sequence[_JoinedRecords], names: Sequence[str]
+) -> list[Cell]:
+    """Return the cells that have results. Those with the same rows become one cell."""
     indices_by_rows: dict[tuple[frozenset[str], frozenset[str]], list[int]] = {}
     for index, entry in enumerate(joined):
         # A sweep over other options keeps its own column, even for the same rows.
         key = frozenset(entry.fingerprints.values()), frozenset(entry.options)
         indices_by_rows.setdefault(key, []).append(index)
-    names = _name_distinctly(joined)
     cells = [
         Cell(
             name=" + ".join(names[index] for index in indices),
@@ -131,8 +224,7 @@ def collect_cells(scored_rows: ScoredRows, records: Sequence[CellRecord]) -> lis
         )
         for (fingerprints, _), indices in indices_by_rows.items()
     ]
-    cells = [cell for cell in cells if cell.groups]
-    return cells if len(cells) > 1 or any(cell.is_shared for cell in cells) else []
+    return [cell for cell in cells if cell.groups]
 
 
 def rank_in_cells(
@@ -169,6 +261,7 @@ def _rank_objective(
     results = {name: _list_results(group, weak) for name, group in groups.items()}
     methods = list(dict.fromkeys(itertools.chain(*results.values())))
     n_tests = sum(math.comb(len(by_method), 2) for by_method in results.values())
+    controls = {x.label for group in groups.values() for x in group.members if x.is_control}
     pairs, wins = [], Counter[str]()
     for first, second in itertools.combinations(methods, 2):
         leads, significant = {}, []
@@ -188,7 +281,13 @@ def _rank_objective(
             wins[first if balance > 0 else second] += 1
         if len(leads) > 1:
             pairs.append(
-                MethodPair(first=first, second=second, leads=leads, significant=significant)
+                MethodPair(
+                    first=first,
+                    second=second,
+                    leads=leads,
+                    significant=significant,
+                    are_controls={first, second} <= controls,
+                )
             )
     methods.sort(key=lambda method: -wins[method])
     conflicts = {name: x for name, group in groups.items() if (x := choose_reference(group)[1])}
@@ -197,7 +296,9 @@ def _rank_objective(
     )
 
 
-def _join_records(scored_rows: ScoredRows, records: Sequence[CellRecord]) -> list[_JoinedRecords]:
+def _join_records(
+    scored_rows: ScoredRows, records: Sequence[CellRecord], *, keeps_all_metrics: bool = False
+) -> list[_JoinedRecords]:
     """Join the records that differ only in their methods.
 
     Equal options are not enough, because the directory may hold sweeps with other fixed settings.
@@ -209,10 +310,10 @@ def _join_records(scored_rows: ScoredRows, records: Sequence[CellRecord]) -> lis
         if not stored:
             continue
         key = keys[next(iter(stored.values()))]
-        # Of several metrics, the cells are compared by the first.
-        stored = {
-            name: value for name, value in stored.items() if keys[value]["judge"] == key["judge"]
-        }
+        if not keeps_all_metrics:
+            stored = {
+                x: value for x, value in stored.items() if keys[value]["judge"] == key["judge"]
+            }
         labels = {label: key.get(label) for label in GROUP_HEADINGS}
         labels["model"] = scored_rows.names[key["fingerprint"]].model
         options = {name: value for name, value in record.options.items() if name != "methods"}
@@ -245,15 +346,23 @@ def _name_distinctly(joined: Sequence[_JoinedRecords]) -> list[str]:
 
 
 def _restrict(scored_rows: ScoredRows, fingerprints: frozenset[str]) -> ScoredRows:
-    """Keep the groups of some fingerprints. All other rows get the group -1."""
-    kept = scored_rows.find_groups(fingerprints)
-    new_groups = np.full(len(scored_rows.keys), -1, np.int16)
-    new_groups[kept] = range(len(kept))
+    """Keep the groups of some fingerprints, and the pools of seeds that are complete among them."""
+    rows = _keep_groups(scored_rows, scored_rows.find_groups(fingerprints))
+    return replace(
+        rows,
+        # A cell has one question, even if earlier commands have spelled its target differently.
+        keys=[{**key, "question": None} for key in rows.keys],
+        pools=[pool for pool in rows.pools if fingerprints.issuperset(pool.fingerprints)],
+    )
+
+
+def _keep_groups(scored_rows: ScoredRows, kept: Sequence[int]) -> ScoredRows:
+    """Keep some groups. All other rows get the group -1."""
+    new_groups = np.full(len(scored_rows.keys) + 1, -1, np.int16)  # The last entry serves -1.
+    new_groups[list(kept)] = range(len(kept))
     return replace(
         scored_rows,
-        # A cell has one question, even if earlier commands have spelled its target differently.
-        keys=[{**scored_rows.keys[index], "question": None} for index in kept],
+        keys=[scored_rows.keys[index] for index in kept],
         measures=[scored_rows.measures[index] for index in kept],
         group_N=new_groups[scored_rows.group_N],
-        pools=[pool for pool in scored_rows.pools if fingerprints.issuperset(pool.fingerprints)],
     )

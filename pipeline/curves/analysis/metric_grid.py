@@ -50,6 +50,8 @@ class GridCell:
 
     Attributes:
         summary: The row of summary.parquet, which is that of the first seed for pooled seeds.
+        fingerprints: The fingerprint of its rows, or one for each of its pooled seeds.
+        n_empty: The number of images whose heatmap is constant, for the seed with the most.
         mark: The result of `decide_marks`.
         is_optimised: Whether the method has searched on this curve, under the same masking.
         outdated_rules: The name of the rules that it follows, if they have changed since.
@@ -60,11 +62,13 @@ class GridCell:
     """
 
     summary: Summary = field(default_factory=dict)
+    fingerprints: Sequence[str] = ()
     mean: float = math.nan
     low: float = math.nan
     high: float = math.nan
     n: int = 0
     n_failed: int = 0
+    n_empty: int = 0
     mark: Mark | None = None
     is_optimised: bool = False
     outdated_rules: str = ""
@@ -101,6 +105,16 @@ class GridColumn:
     conflict: Conflict | None = None
 
     @property
+    def fingerprints(self) -> set[str]:
+        """The fingerprints of all its rows."""
+        return {fingerprint for cell in self.cells.values() for fingerprint in cell.fingerprints}
+
+    @property
+    def record_name(self) -> str:
+        """Its key in the records of a grid."""
+        return self.heading + (f" over {self.over}" if self.over else "")
+
+    @property
     def stored_metric(self) -> StoredMetric:
         """The metric with all its settings."""
         return self.settings.metric if self.settings else StoredMetric(names=[self.metric])
@@ -121,16 +135,19 @@ class GridMethod(NamedTuple):
 
     Attributes:
         forwards: The mean forward passes of all its orders of an image.
-        n_empty: The number of images whose heatmap is constant.
         cells: Its result in each column.
         component: The method, if it can be built from the stored settings.
     """
 
     title: str
     forwards: float
-    n_empty: int
     cells: Sequence[GridCell]
     component: Method | None = None
+
+    @property
+    def n_empty(self) -> int:
+        """The number of images whose heatmap is constant."""
+        return max(cell.n_empty for cell in self.cells)
 
     @property
     def is_control(self) -> bool:
@@ -145,6 +162,11 @@ class MetricGrid(NamedTuple):
     subject: Subject
     columns: Sequence[GridColumn]
     methods: Sequence[GridMethod]
+
+    @property
+    def fingerprints(self) -> set[str]:
+        """The fingerprints of all its rows."""
+        return {fingerprint for column in self.columns for fingerprint in column.fingerprints}
 
     @property
     def has_several_metrics(self) -> bool:
@@ -312,7 +334,7 @@ class _GridBuilder:
         for name in next(iter(inapplicable.values()), {}):
             if name not in names:  # No metric applies to it.
                 cells = [_explain_gap(column, name, inapplicable) for column in columns]
-                methods.append(GridMethod(name, math.nan, 0, cells))
+                methods.append(GridMethod(name, math.nan, cells))
         titles = number_twins([method.title for method in methods])
         methods = [method._replace(title=titles[i]) for i, method in enumerate(methods)]
         methods.sort(
@@ -352,7 +374,6 @@ class _GridBuilder:
             title=max(map(self._shorten_title, summaries), key=len),
             forwards=fullest["evaluations_total"],
             component=self._rows.settings[fullest["fingerprint"]].method,
-            n_empty=self._facts[_identify(fullest)].n_empty,
             cells=[
                 column.cells.get(method) or _explain_gap(column, fullest["method"], inapplicable)
                 for column in columns
@@ -369,11 +390,13 @@ class _GridBuilder:
         quantity, fingerprint = self._rows.quantity, first_id[0]
         return GridCell(
             summary=summary,
+            fingerprints=[seed for seed, _ in row_ids],
             mean=summary[quantity],
             low=summary[f"{quantity}_low"],
             high=summary[f"{quantity}_high"],
             n=summary["n"],
             n_failed=summary["failed"],
+            n_empty=max(self._facts[row_id].n_empty for row_id in row_ids),
             is_optimised=self._is_optimised(summary),
             outdated_rules=self._rows.settings[fingerprint].name_outdated_rules(fingerprint),
             reason=max(sorted(errors), key=errors.__getitem__, default=None),

@@ -53,6 +53,7 @@ class ModelComparison:
 
     Attributes:
         cells: The names of the compared cells. The first is the reference.
+        fingerprints: The rows of these cells, which are those of their first metric.
         left_out: The names of the cells that lack too many images.
         n_images: The number of images that all compared cells have.
         n_alike: The number of those with the same prediction and target in all cells. Classes
@@ -60,6 +61,7 @@ class ModelComparison:
     """
 
     cells: Sequence[str]
+    fingerprints: frozenset[str]
     left_out: Sequence[str]
     n_images: int
     n_alike: int
@@ -157,6 +159,7 @@ def _compare_setup(
         )
     return ModelComparison(
         cells=names,
+        fingerprints=frozenset().union(*(cell.fingerprints for cell in cells)),
         left_out=left_out,
         n_images=int(np.isfinite(prediction_CI).all(0).sum()),
         n_alike=int(is_alike_I.sum()),

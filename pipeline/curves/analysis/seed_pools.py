@@ -43,14 +43,19 @@ def find_seed_pools(
             identity = compute_fingerprint([labels, compute_identity(own.description, FREE_FIELDS)])
             seeds = seeds_by_identity.setdefault(identity, {})
             seeds[key["fingerprint"]] = own.method_settings["seed"]
-    return [
-        PooledSeeds(
-            fingerprints=tuple(seeds),
-            name=_build_pool_name([names[fingerprint] for fingerprint in seeds]),
-        )
+    members = [
+        {fingerprint: names[fingerprint] for fingerprint in seeds}
         for seeds in seeds_by_identity.values()
         # A seed that occurs twice has been computed in two ways, which must not be averaged.
         if len(set(seeds.values())) == len(seeds) > 1
+    ]
+    short_titles = [_build_pool_name(list(own.values())).title for own in members]
+    return [
+        PooledSeeds(
+            fingerprints=tuple(own),
+            name=_build_pool_name(list(own.values()), keeps_numbers=short_titles.count(title) > 1),
+        )
+        for own, title in zip(members, short_titles, strict=True)
     ]
 
 
@@ -60,9 +65,10 @@ def _get_variant_without_seed(name: GroupName) -> str:
     return ", ".join(entry for entry in entries if entry and not entry.startswith("seed="))
 
 
-def _build_pool_name(names: Sequence[GroupName]) -> GroupName:
-    """Name a pool after its methods, without the numbers at the ends of their names."""
-    stems = dict.fromkeys(re.sub(r"_?\d+$", "", name.method) for name in names)
+def _build_pool_name(names: Sequence[GroupName], *, keeps_numbers: bool = False) -> GroupName:
+    """Name a pool after its methods, by default without the numbers at the ends of their names."""
+    methods = (name.method for name in names)
+    stems = dict.fromkeys(x if keeps_numbers else re.sub(r"_?\d+$", "", x) for x in methods)
     return GroupName(
         method=f"{' and '.join(stems)} ({len(names)} seeds)",
         variant=_get_variant_without_seed(names[0]),

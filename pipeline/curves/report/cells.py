@@ -2,55 +2,91 @@
 
 import math
 import textwrap
-from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import replace
+from typing import NamedTuple, TypeVar
 
+from ...analysis.report.file_names import slugify_distinctly
 from ...analysis.report.tables import Record, Table, choose_number_format, format_text_table
 from ...analysis.statistics.intervals import Estimate
 from ...attribution.methods.pairs.details import SHARES
-from ...core.system.counts import format_count
-from ..analysis.aggregate import CurvesAggregate
-from ..analysis.cells import Cell, MethodPair, Ranking
+from ...core.system.counts import format_count, join_words
+from ...runtime.sweep.definition import get_group_name
+from ..analysis.aggregate import CurvesAggregate, TableAggregate
+from ..analysis.cells import Cell, MethodPair, MetricRankings, Ranking
 from ..analysis.curve_sums import AUC_NAMES
 from ..analysis.magnitudes import describe_magnitudes, mark_magnitudes
 from ..analysis.model_differences import ModelComparison
 from ..analysis.summaries import Summary
+from .column_titles import build_column_titles
 
 TEXT_WIDTH = 100
-N_LABEL_COLUMNS = 2
-"""The columns that name a row. They are repeated if a table is too wide for the terminal."""
 MAX_LISTED = 3
+ARROWS = {1: " ↑", -1: " ↓", 0: ""}
 QUANTITY_STYLES = {
     "lead": ("lead over random", "z.3f"),
     "needed": ("patches needed", "z.1f"),
-    "insertion_share": ("interactions, ins.", "z.0%"),
-    "deletion_share": ("interactions, del.", "z.0%"),
+    "insertion_share": ("interactions in insertion", "z.0%"),
+    "deletion_share": ("interactions in deletion", "z.0%"),
     **{name: (title, "z.0%") for name, title in SHARES.items()},
 }
+_Item = TypeVar("_Item")
 
 
 class SweepView(NamedTuple):
-    """A table, which may have no rows, and the paragraphs that say what it shows."""
+    """A table, which may have no rows, and the paragraphs that say what it shows.
+
+    Attributes:
+        n_label_columns: The columns that name a row. They are repeated if the table is too wide
+            for the terminal.
+        fingerprints: The rows behind the table.
+    """
 
     heading: str
     table: Table
     paragraphs: Sequence[str]
+    n_label_columns: int = 2
+    fingerprints: Collection[str] = ()
 
 
-def build_sweep_views(aggregate: CurvesAggregate) -> dict[str, SweepView]:
-    """Build the views of a sweep by their file stems. Without a sweep, there are none."""
-    if not aggregate.cells:
-        return {}
-    views = {
-        "cells": SweepView(
-            "Methods by cells", _build_cell_table(aggregate), _describe_cells(aggregate)
-        )
-    }
-    for number, comparison in enumerate(aggregate.model_comparisons, start=1):
-        views["models" if number == 1 else f"models_{number}"] = SweepView(
+def number_stems(stem: str, items: Iterable[_Item]) -> dict[str, _Item]:
+    """Give some tables their file stems, such as `results` and `results_2`."""
+    return {stem if i == 1 else f"{stem}_{i}": item for i, item in enumerate(items, start=1)}
+
+
+def has_one_ranking(aggregate: TableAggregate) -> bool:
+    """Check whether all cells share one ranking, because a sweep changes only the methods."""
+    options = (name for cell in aggregate.cell_index.fingerprints for name, _ in cell)
+    return all(get_group_name(name) == "methods" for name in options)
+
+
+def build_cell_views(aggregate: CurvesAggregate) -> dict[str, SweepView]:
+    """Build the methods by cells for each metric, by file stem. Without a sweep, there are none."""
+    metrics = aggregate.metric_rankings
+    stems = ["cells", *slugify_distinctly(f"cells {x.metric}" for x in metrics[1:])]
+    views: dict[str, SweepView] = {}
+    for stem, metric in zip(stems, metrics, strict=False):
+        view = _build_cell_view(aggregate, metric)
+        table = view.table
+        if not views and aggregate.cells:  # Programs read the first metric of every cell here.
+            table = replace(table, records=_list_records(aggregate.cell_rankings))
+        if all(table.note not in earlier.table.title for earlier in views.values()):
+            # A page or a terminal shows only the titles, and needs each note once.
+            table = replace(table, title=f"{table.title} {table.note}".strip(), note="")
+        views[stem] = view._replace(table=table)
+    return views
+
+
+def build_model_views(aggregate: CurvesAggregate) -> dict[str, SweepView]:
+    """Build the differences between the models of a sweep, by file stem."""
+    views = {}
+    for stem, comparison in number_stems("models", aggregate.model_comparisons).items():
+        metric_title = _name_metric(aggregate, comparison.fingerprints)
+        views[stem] = SweepView(
             f"Differences from {comparison.cells[0]}",
-            _build_model_table(aggregate, comparison),
-            _describe_gaps(comparison),
+            _build_model_table(aggregate, comparison, metric_title),
+            _describe_gaps(comparison, metric_title),
+            fingerprints=comparison.fingerprints,
         )
     return views
 
@@ -60,78 +96,112 @@ def format_sweep(views: Iterable[SweepView]) -> list[str]:
     paragraphs = []
     for view in views:
         if view.table.rows:
-            paragraphs.append(format_wide_table(view.table, N_LABEL_COLUMNS))
+            paragraphs.append(format_wide_table(view.table, view.n_label_columns))
         if view.paragraphs:
             paragraphs.append("\n".join(map(wrap_text, view.paragraphs)))
     return paragraphs
 
 
-def _build_cell_table(aggregate: CurvesAggregate) -> Table:
-    """Build a row for each objective and method. Only the best method within a cell is bold."""
-    cells = aggregate.cells
-    rows, records, bold_cells = [], [], set()
-    shown = [ranking.objective for ranking in _select_rankings(aggregate)]
-    for ranking in aggregate.cell_rankings:
-        objective = ranking.objective
-        signs = frozenset(cell.groups[objective].sign for cell in cells if objective in cell.groups)
-        arrow = "" if len(signs) > 1 else " ↑" if 1 in signs else " ↓"
+def _build_cell_view(aggregate: CurvesAggregate, metric: MetricRankings) -> SweepView:
+    fingerprints = set().union(*(cell.fingerprints for cell in metric.cells))
+    title = _name_metric(aggregate, fingerprints)
+    return SweepView(
+        "Methods by cells" + f": {title}" * (len(aggregate.metric_rankings) > 1),
+        _build_cell_table(aggregate, metric, title),
+        _describe_cells(aggregate, metric),
+        n_label_columns=1 + metric.has_curve,
+        fingerprints=fingerprints,
+    )
+
+
+def _build_cell_table(aggregate: CurvesAggregate, metric: MetricRankings, title: str) -> Table:
+    """Build a row for each curve and method. Only the best method within a cell is bold."""
+    cells, format_title = metric.cells, aggregate.styles.format_title
+    arrows = {ranking.objective: _choose_arrow(cells, ranking) for ranking in metric.rankings}
+    rows, bold_cells, conflicts = [], set(), []
+    for ranking in metric.rankings:
+        curve = [ranking.objective + arrows[ranking.objective]] * metric.has_curve
         for method in ranking.methods:
-            row = [aggregate.styles.format_title(method), objective + arrow]
-            record: Record = {"method": method, "objective": objective}
+            row = [format_title(method), *curve]
             for cell in cells:
                 if (result := ranking.results.get(cell.name, {}).get(method)) is None:
                     row.append("-")
                     continue
-                if result.is_best and objective in shown:
+                if result.is_best:
                     bold_cells.add((len(rows), len(row)))
                 spec = choose_number_format([result.mean], ".3f")
                 row.append(f"{result.mean:{spec}} ({result.rank})")
-                numbers = {"value": result.mean, "rank": result.rank, "n": result.n}
-                record |= {f"{name}/{cell.name}": number for name, number in numbers.items()}
-            if objective in shown:
-                rows.append(row)
-            records.append(record)
-    rows.append(["images", "", *(_format_image_counts(aggregate, cell) for cell in cells)])
-    caption = (
-        f"Mean {_name_measure(aggregate)} of each method in each cell, with its rank in that cell."
-    )
-    for ranking in _select_rankings(aggregate):
-        for name, conflict in ranking.conflicts.items():
-            note = conflict.describe(aggregate.styles.format_title)
-            caption += f" In {name}, {ranking.objective}: {note}"
-    headings, summaries = ["method", "curve"], []
+            rows.append(row)
+        conflicts += [
+            f"In {name}{f', {ranking.objective}' * metric.has_curve}: {x.describe(format_title)}"
+            for name, x in ranking.conflicts.items()
+        ]
+    counts = [_format_image_counts(metric, cell) for cell in cells]
+    rows.append(["images", *[""] * metric.has_curve, *counts])
+    arrow = "" if metric.has_curve else "".join(arrows.values())
+    caption = f"Mean and rank of each method in each cell, for {title}{arrow}."
+    headings, summaries = ["method", *["curve"] * metric.has_curve], []
     for cell in cells:
-        own = {key["fingerprint"] for key in cell.scored_rows.keys}
+        own = cell.fingerprints
         own_summaries = [x.summary for x in aggregate.groups if x.summary["fingerprint"] in own]
         headings.append(cell.name + mark_magnitudes(own_summaries))
         summaries += own_summaries
-    caption = f"{caption} {describe_magnitudes(aggregate.styles, summaries)}".strip()
-    return Table(headings, rows, caption, records=records, bold_cells=bold_cells)
+    return Table(
+        headings,
+        rows,
+        " ".join([caption, *conflicts]),
+        records=_list_records(metric.rankings, has_curve=metric.has_curve),
+        bold_cells=bold_cells,
+        note=describe_magnitudes(aggregate.styles, summaries),
+    )
 
 
-def _select_rankings(aggregate: CurvesAggregate) -> list[Ranking]:
-    """Return the ranking of each objective, but only one for a metric without a curve."""
-    keys = (key for cell in aggregate.cells for key in cell.scored_rows.keys)
-    shown = {(key["fingerprint"], key["objective"]) for key in keys} - aggregate.repeated_groups
-    objectives = {objective for _, objective in shown}
-    return [ranking for ranking in aggregate.cell_rankings if ranking.objective in objectives]
+def _choose_arrow(cells: Sequence[Cell], ranking: Ranking) -> str:
+    """Return the arrow towards better values, or nothing if the cells' metrics disagree on it."""
+    objective = ranking.objective
+    return ARROWS[sum({x.groups[objective].sign for x in cells if objective in x.groups})]
 
 
-def _format_image_counts(aggregate: CurvesAggregate, cell: Cell) -> str:
-    results = (ranking.results.get(cell.name, {}) for ranking in aggregate.cell_rankings)
-    counts = [result.n for by_method in results for result in by_method.values()]
+def _list_records(rankings: Sequence[Ranking], *, has_curve: bool = True) -> list[Record]:
+    """Return the unformatted values, with one record for each objective and method."""
+    records = []
+    for ranking in rankings:
+        for method in ranking.methods:
+            record: Record = {
+                "method": method,
+                "objective": ranking.objective if has_curve else None,
+            }
+            for cell, results in ranking.results.items():
+                if result := results.get(method):
+                    numbers = {"value": result.mean, "rank": result.rank, "n": result.n}
+                    record |= {f"{name}/{cell}": number for name, number in numbers.items()}
+            records.append(record)
+    return records
+
+
+def _format_image_counts(metric: MetricRankings, cell: Cell) -> str:
+    results = (ranking.results.get(cell.name, {}) for ranking in metric.rankings)
+    return format_count_range([result.n for by_method in results for result in by_method.values()])
+
+
+def format_count_range(counts: Sequence[int]) -> str:
+    """Return "16 to 24", or "24" if all counts are equal."""
     return " to ".join(map(str, sorted({min(counts), max(counts)})))
 
 
-def _name_measure(aggregate: CurvesAggregate) -> str:
-    quantity = aggregate.cells[0].scored_rows.quantity
-    shown = {key["fingerprint"] for cell in aggregate.cells for key in cell.scored_rows.keys}
-    names = {
-        name_measure(group.summary | ({} if quantity == "value" else {"measure": quantity}))
-        for group in aggregate.groups
-        if group.summary["fingerprint"] in shown
-    }
-    return " or ".join(sorted(names))
+def _name_metric(aggregate: CurvesAggregate, fingerprints: Collection[str]) -> str:
+    """Quote the title that the main tables give the metric of some rows, without its curve."""
+    names = []
+    for grid in aggregate.metric_grids:
+        # Among the columns of one cell, a title says nothing that the name of the cell says.
+        for own in aggregate.cell_index.fingerprints.values():
+            rows = [own.intersection(x.fingerprints) for x in grid.columns]
+            columns = [(x, found) for x, found in zip(grid.columns, rows, strict=True) if found]
+            titles = build_column_titles([column for column, _ in columns])
+            for (column, found), title in zip(columns, titles, strict=True):
+                if not found.isdisjoint(fingerprints):
+                    names.append(title.replace(f"{column.objective} ", "", 1))
+    return join_words([f'"{name}"' for name in names], "or")
 
 
 def name_measure(summary: Summary) -> str:
@@ -140,36 +210,44 @@ def name_measure(summary: Summary) -> str:
     return f"{name} over {over}" if (over := summary.get("scored_over")) else name
 
 
-def _describe_cells(aggregate: CurvesAggregate) -> list[str]:
-    """Say for each objective whether the ranking holds, and which cells cannot be told apart."""
+def _describe_cells(aggregate: CurvesAggregate, metric: MetricRankings) -> list[str]:
+    """Say for each curve whether the ranking holds, and which cells cannot be told apart."""
     paragraphs = [
-        _describe_ranking(ranking, len(aggregate.cells), aggregate.styles.format_title)
-        for ranking in _select_rankings(aggregate)
+        _describe_ranking(metric, ranking, aggregate.styles.format_title)
+        for ranking in metric.rankings
         if ranking.pairs
     ]
-    if any(cell.is_shared for cell in aggregate.cells):
-        paragraphs.append(
-            "Cells that are joined by + share their rows, so their column covers all their images. "
-            "To separate them, give each cell its own dataset.name or out."
-        )
+    sharing = [x for x in aggregate.metric_rankings if any(cell.is_shared for cell in x.cells)]
+    if sharing and metric is sharing[0]:
+        text = "Cells that are joined by + share their rows"
+        if any(get_group_name(name) == "dataset" for x in metric.cells for name in x.options):
+            text += (
+                ", so their column covers all their images. To separate them, give each cell its "
+                "own dataset.name or out"
+            )
+        paragraphs.append(f"{text}.")
     return paragraphs
 
 
-def _describe_ranking(ranking: Ranking, n_cells: int, format_title: Callable[[str], str]) -> str:
+def _describe_ranking(
+    metric: MetricRankings, ranking: Ranking, format_title: Callable[[str], str]
+) -> str:
     """Say whether the methods have the same order in all cells, and how certain that is."""
-    subject = f"For {ranking.objective}, the ranking"
+    subject = f"For {ranking.objective}, the ranking" if metric.has_curve else "The ranking"
     if reversed_pairs := [pair for pair in ranking.pairs if pair.is_reversed]:
-        reversed_pairs.sort(key=lambda pair: not pair.is_significantly_reversed)
+        reversed_pairs.sort(
+            key=lambda pair: (pair.are_controls, not pair.is_significantly_reversed)
+        )
         sentences = [_describe_reversal(pair, format_title) for pair in reversed_pairs[:MAX_LISTED]]
         if n_more := len(reversed_pairs[MAX_LISTED:]):
             sentences.append(f"The order also changes for {format_count(n_more, 'other pairs')}.")
         return " ".join([f"{subject} differs between the cells.", *sentences])
     n_gaps = sum(len(pair.leads) for pair in ranking.pairs)
     n_significant = sum(len(pair.significant) for pair in ranking.pairs)
-    is_complete = n_gaps == n_cells * math.comb(len(ranking.methods), 2)
+    is_complete = n_gaps == len(metric.cells) * math.comb(len(ranking.methods), 2)
     extent = "in all cells" if is_complete else "as far as the cells have the same methods"
-    count = "All" if n_significant == n_gaps else f"{n_significant} of the"
-    verb = "is" if n_significant == 1 else "are"
+    count = "All" if n_significant == n_gaps else f"{n_significant or 'None'} of the"
+    verb = "is" if n_significant <= 1 else "are"
     return (
         f"{subject} holds {extent}. {count} {n_gaps} gaps between two methods {verb} significant."
     )
@@ -187,10 +265,12 @@ def _describe_reversal(pair: MethodPair, format_title: Callable[[str], str]) -> 
 def _list_cells(names: Sequence[str]) -> str:
     if len(names) > MAX_LISTED:
         return f"{len(names)} cells"
-    return " and ".join(f"({name})" if ", " in name else name for name in names)
+    return join_words([f"({name})" if ", " in name else name for name in names])
 
 
-def _build_model_table(aggregate: CurvesAggregate, comparison: ModelComparison) -> Table:
+def _build_model_table(
+    aggregate: CurvesAggregate, comparison: ModelComparison, metric_title: str
+) -> Table:
     """Build a row for each quantity and method, and a record for each difference."""
     reference, *others = comparison.cells
     rows, records = [], []
@@ -214,11 +294,16 @@ def _build_model_table(aggregate: CurvesAggregate, comparison: ModelComparison) 
             for name, estimate in entry.differences.items()
         ]
     caption = (
-        f"Values of {reference}, and paired differences from them with "
+        f"Values in {_list_cells([reference])}, and the paired differences of the other cells with "
         f"{100 * aggregate.confidence:g}% confidence intervals, on the {comparison.n_alike} of "
         f"{format_count(comparison.n_images, 'images')} that all models predict alike."
     )
-    return Table(["method", "quantity", "n", *comparison.cells], rows, caption, records=records)
+    if cells := aggregate.cell_index.name_part(comparison.fingerprints):
+        caption += f" The table compares {cells}."
+    if any(entry.quantity == "lead" for entry in comparison.differences):
+        caption += f" The lead over a random order is measured in {metric_title}."
+    headings = ["method", "quantity", "images", *comparison.cells]
+    return Table(headings, rows, caption, records=records)
 
 
 def _format_difference(estimate: Estimate | None, spec: str) -> str:
@@ -228,7 +313,7 @@ def _format_difference(estimate: Estimate | None, spec: str) -> str:
     return f"{estimate.mean:+{spec}}{'' if math.isnan(estimate.low) else interval}"
 
 
-def _describe_gaps(comparison: ModelComparison) -> list[str]:
+def _describe_gaps(comparison: ModelComparison, metric_title: str) -> list[str]:
     """Say why any paired differences are missing."""
     sentences = [
         f"The paired differences leave out {name}, which lacks too many images."
@@ -241,7 +326,10 @@ def _describe_gaps(comparison: ModelComparison) -> list[str]:
             "paired differences."
         )
     elif len(comparison.cells) > 1 and not has_lead:
-        sentences.append("The lead over a random order needs random_0 and another method.")
+        sentences.append(
+            "To compare the models by a method's lead over a random order, random_0 and another "
+            f"method need values in the first metric, {metric_title}."
+        )
     return sentences
 
 

@@ -9,6 +9,7 @@ from functools import cached_property
 from itertools import zip_longest
 from typing import Literal
 
+from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.tables import (
     Record,
     Table,
@@ -23,12 +24,12 @@ from ..analysis.aggregate import CurvesAggregate, TableAggregate
 from ..analysis.best_method import BestMethod
 from ..analysis.magnitudes import describe_magnitudes, mark_magnitudes
 from ..analysis.metric_grid import GridCell, GridMethod, MetricGrid
-from .cells import TEXT_WIDTH, format_wide_table, wrap_text
+from ..analysis.summaries import Summary
+from .cells import ARROWS, TEXT_WIDTH, format_wide_table, has_one_ranking, number_stems, wrap_text
 from .column_titles import build_column_titles
 
 TEXT_MARKS = {"best": "*", "tie": "~", None: ""}
 OPTIMISED_MARK = "†"
-ARROWS = {1: " ↑", -1: " ↓", 0: ""}
 MIN_HEADING_WIDTH = 7
 MAX_WIDE_COLUMNS = 2
 """With more columns, a paper's table has each interval below its mean."""
@@ -43,10 +44,15 @@ Intervals = Literal["brackets", "beside", "below", "footer"]
 
 @dataclass(frozen=True)
 class MetricTable:
-    """A grid with the names and the confidence level of its run."""
+    """A grid with the names and the confidence level of its run.
+
+    Attributes:
+        label: What tells the table from others, which is its cell in a sweep. It may be empty.
+    """
 
     aggregate: TableAggregate
     grid: MetricGrid
+    label: str = ""
 
     @cached_property
     def titles(self) -> list[str]:
@@ -56,13 +62,13 @@ class MetricTable:
     @property
     def subject(self) -> str:
         """The beginning of each caption, with whatever else tells the table from others."""
-        text, label = self.grid.subject.text, self.grid.label
+        text, label = self.grid.subject.text, self.label
         return f"{text.removesuffix('.')} ({label})." if label else text
 
     def format_text(self) -> str:
         """Lay out the table in `TEXT_WIDTH` columns, with its legend and its notes below it."""
         table = self._build_text_table()
-        body = format_wide_table(replace(table, title=self.grid.label))
+        body = format_wide_table(replace(table, title=self.label))
         paragraphs = filter(None, [self.describe_controls(), table.title, *self.list_notes()])
         return "\n".join([body, *map(wrap_text, paragraphs)])
 
@@ -116,7 +122,7 @@ class MetricTable:
             details: Record = {"is_control": method.is_control} if self.grid.controls else {}
             for index, column in enumerate(self.grid.columns):
                 cell = method.cells[index]
-                name = column.heading + (f" over {column.over}" if column.over else "")
+                name = column.record_name
                 record[name] = cell.mean
                 values = {"low": cell.low, "high": cell.high, "n": cell.n, "mark": cell.mark}
                 values |= {"optimised": cell.is_optimised, "reason": cell.reason}
@@ -148,7 +154,9 @@ class MetricTable:
             for method in self.grid.methods:
                 cell = method.cells[index]
                 is_hidden = method.is_control and self.grid.controls and not cell.summary
-                if not is_hidden and (note := self._describe_gap(cell, with_errors=with_errors)):
+                if not is_hidden and (
+                    note := describe_gap(self.grid, cell, with_errors=with_errors)
+                ):
                     names_by_note.setdefault((title, note), []).append(self._name(method))
         headings_by_note: dict[tuple[str, str], list[str]] = {}
         for (heading, note), names in names_by_note.items():
@@ -159,8 +167,7 @@ class MetricTable:
             for (subject, note), heads in headings_by_note.items()
         ]
         empty_notes = [
-            f"{self._name(method)}: The heatmap is empty for "
-            f"{format_count(method.n_empty, 'images')}, which the means include."
+            f"{self._name(method)}: {describe_empty_heatmaps(method)}"
             for method in self.grid.methods
             if method.n_empty
         ]
@@ -173,17 +180,6 @@ class MetricTable:
             for title, column in zip(self.titles, self.grid.columns, strict=True)
             if column.conflict and measure in (None, column.labels.measure)
         ]
-
-    def _describe_gap(self, cell: GridCell, *, with_errors: bool) -> str:
-        reason = end_sentence(cell.reason) if cell.reason else ""
-        if cell.n_failed:
-            images = format_count(cell.n + cell.n_failed, "images")
-            return f"It has failed on {cell.n_failed:,} of {images}. {reason * with_errors}".strip()
-        if math.isnan(cell.mean):
-            return reason or "The mean is undefined."
-        if cell.n < self.grid.n_images:
-            return f"The mean covers only {format_count(cell.n, 'images')}."
-        return ""
 
     def _build_text_table(self) -> Table:
         """Give each method one line, with as much of its intervals as fits."""
@@ -258,6 +254,8 @@ class MetricTable:
             yield f"Means of {images} with {level} intervals."
         else:
             yield f"Means of {images} ± the longer side of their {level} intervals."
+        if any(len(cell.fingerprints) > 1 for cell in cells):
+            yield "The intervals show the variation between images, and not that between seeds."
         if is_partial or any(cell.n and cell.n_failed for cell in cells):
             yield PARTIAL_MEANS_NOTE
         if points := " or ".join(map(str, self.grid.curve_points)):
@@ -278,6 +276,9 @@ class MetricTable:
             yield f"{OPTIMISED_MARK} marks a curve that the method's search has optimised."
         if note := describe_magnitudes(self.aggregate.styles, (cell.summary for cell in cells)):
             yield note
+        summaries = (cell.summary for cell in cells if cell.summary)
+        if not is_text and (note := describe_forward_passes(self.aggregate.styles, summaries)):
+            yield note
         names_by_rules: dict[str, list[str]] = {}
         for method in self.grid.methods:
             for rules in {cell.outdated_rules for cell in method.cells if cell.outdated_rules}:
@@ -293,10 +294,49 @@ class MetricTable:
 
 def build_metric_tables(aggregate: TableAggregate) -> dict[str, MetricTable]:
     """Return the table of each grid, by its file stem."""
-    return {
-        "results" if number == 1 else f"results_{number}": MetricTable(aggregate, grid)
-        for number, grid in enumerate(aggregate.metric_grids, start=1)
-    }
+    grids = aggregate.metric_grids
+    labels = aggregate.cell_index.label_parts([(grid.fingerprints, grid.label) for grid in grids])
+    pairs = zip(grids, labels, strict=True)
+    return number_stems("results", (MetricTable(aggregate, *pair) for pair in pairs))
+
+
+def shows_main_table(table: MetricTable) -> bool:
+    """Check whether the main result shows a table, for which no overview of cells stands in."""
+    aggregate = table.aggregate
+    return has_one_ranking(aggregate) or not aggregate.cell_index.find_cells(
+        table.grid.fingerprints
+    )
+
+
+def describe_gap(grid: MetricGrid, cell: GridCell, *, with_errors: bool = True) -> str:
+    """Say why a cell of a grid has no mean, or a mean over fewer images. Otherwise, return ""."""
+    reason = end_sentence(cell.reason) if cell.reason else ""
+    if cell.n_failed:
+        images = format_count(cell.n + cell.n_failed, "images")
+        return f"It has failed on {cell.n_failed:,} of {images}. {reason * with_errors}".strip()
+    if math.isnan(cell.mean):
+        return reason or "The mean is undefined."
+    if cell.n < grid.n_images:
+        return f"The mean covers only {format_count(cell.n, 'images')}."
+    return ""
+
+
+def describe_empty_heatmaps(method: GridMethod) -> str:
+    """Count the images on which a method's heatmap is constant."""
+    images = format_count(method.n_empty, "images")
+    return f"The heatmap is empty for {images}, which the means include."
+
+
+def describe_forward_passes(styles: MethodStyles, summaries: Iterable[Summary]) -> str:
+    """Explain the cost of the methods that search twice, or return "" if there are none."""
+    twice = (x for x in summaries if x["evaluations_total"] > x["evaluations"])
+    names = list(dict.fromkeys(styles.format_title(x["method"]) for x in twice))
+    if not names:
+        return ""
+    return (
+        f"{join_words(names)} {'search' if names[1:] else 'searches'} once for insertion and once "
+        "for deletion, and the forward passes are the sum of both searches."
+    )
 
 
 def collect_metric_records(tables: Iterable[MetricTable]) -> list[Record]:

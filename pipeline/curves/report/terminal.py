@@ -3,35 +3,43 @@
 import sys
 
 from ...core.storage.selections import format_caveats
-from ...runtime.sweep.definition import get_group_name
 from ..analysis.aggregate import TableAggregate
 from ..analysis.edits import format_edits
-from .cells import format_sweep, format_wide_table
-from .metric_table import build_metric_tables, suggest_controls
+from .cells import format_sweep, format_wide_table, has_one_ranking
+from .metric_table import build_metric_tables, shows_main_table, suggest_controls
 from .views import ResultViews
 
 ASCII_SIGNS = {"↑": "^", "↓": "v", "†": "!", "‡": "#", "±": "+"}
 
 
 def format_main_tables(aggregate: TableAggregate) -> str:
-    """Format the beginning of the main result, which needs no curve."""
+    """Format the beginning of the main result, which needs no curve.
+
+    The cells of a sweep stand side by side instead, unless they differ only in their methods.
+    """
     tables = build_metric_tables(aggregate).values()
-    paragraphs = [
-        table.format_text()
-        for table in tables
-        if _has_one_ranking(aggregate) or table.grid.has_several_metrics or table.grid.controls
-    ]
-    return _join_paragraphs([*paragraphs, suggest_controls(tables), format_edits(aggregate.edits)])
+    paragraphs = [table.format_text() for table in tables if shows_main_table(table)]
+    if has_one_ranking(aggregate):
+        paragraphs += [suggest_controls(tables), format_edits(aggregate.edits)]
+    return _join_paragraphs(paragraphs)
 
 
 def format_main_result(views: ResultViews) -> str:
     """Format the result of a run or a sweep. The report has the details."""
-    paragraphs = [format_main_tables(views.aggregate), *format_sweep(views.sweeps.values())]
-    paragraphs += [_format_findings(views)] if _has_one_ranking(views.aggregate) else []
+    aggregate = views.aggregate
+    paragraphs = [format_main_tables(aggregate)]
+    if has_one_ranking(aggregate):
+        # The main table has the mean of each cell, unless it has pooled their seeds.
+        shown = [view for view in views.sweeps.values() if aggregate.pools or not view.table.rows]
+        paragraphs += [*format_sweep(shown), _format_findings(views)]
+    else:
+        paragraphs += format_sweep(views.sweeps.values())
+        paragraphs += [views.suggestion, format_edits(aggregate.edits)]
     paragraphs += map(format_wide_table, views.masking_tables.values())
     paragraphs += views.leads
     paragraphs += map(format_wide_table, views.pair_tables.values())
-    return _join_paragraphs([*paragraphs, "\n".join(list_image_warnings(views.aggregate))])
+    paragraphs.append("\n".join(list_image_warnings(aggregate)))
+    return _join_paragraphs([*paragraphs, *format_sweep(views.supplements.values())])
 
 
 def list_image_warnings(aggregate: TableAggregate) -> list[str]:
@@ -43,11 +51,6 @@ def format_metric_tables(aggregate: TableAggregate) -> str:
     """Format only the tables of methods by metrics."""
     tables = build_metric_tables(aggregate).values()
     return _join_paragraphs([table.format_text() for table in tables])
-
-
-def _has_one_ranking(aggregate: TableAggregate) -> bool:
-    """Check whether all cells share one ranking, because a sweep changes only the methods."""
-    return all(get_group_name(x) == "methods" for cell in aggregate.cells for x in cell.options)
 
 
 def _join_paragraphs(paragraphs: list[str]) -> str:

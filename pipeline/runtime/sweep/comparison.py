@@ -89,7 +89,9 @@ def build_sweep_table(cells: Sequence[CellScores]) -> Table:
     if any(score.is_weak for cell in cells for score in cell.scores.values()):
         rule += ", if it beats all controls"
     caption = f"Cells of the sweep ({rule})"
-    return Table([*options, *headings.values(), "images"], rows, title=caption, records=records)
+    heads = [*options, *headings.values(), "images"]
+    displayed = Table([*options, *_name_columns(cells).values(), "images"], rows, title=caption)
+    return Table(heads, rows, title=caption, records=records, for_paper=displayed)
 
 
 def add_sweep_columns(
@@ -114,7 +116,13 @@ def add_sweep_columns(
 def build_sweep_section(cells: Sequence[CellScores]) -> Section:
     """Render the sweep's table and charts for the HTML report."""
     template = Path(__file__).with_name("section.html")
-    html = render_template(template, table=build_sweep_table(cells), charts=_draw_charts(cells))
+    html = render_template(
+        template,
+        table=build_sweep_table(cells).for_paper,
+        # The methods by cells have already shown these values.
+        is_repeated=all(x.display_name for cell in cells for x in cell.scores.values()),
+        charts=_draw_charts(cells),
+    )
     return Section(html=html, models=[], datasets=[])
 
 
@@ -128,6 +136,15 @@ def _build_column_headings(cells: Sequence[CellScores]) -> dict[str, str]:
             heading = title.removesuffix(scores[0].name) + scores[0].shared_name
         title_by_heading.setdefault(heading, title)
     return {title: heading for heading, title in title_by_heading.items()}
+
+
+def _name_columns(cells: Sequence[CellScores]) -> dict[str, str]:
+    """Return the headings for people by score title, if they tell all columns apart."""
+    headings, names = _build_column_headings(cells), {}
+    for title, heading in headings.items():
+        first, *others = {cell.scores[title].display_name for cell in cells if title in cell.scores}
+        names[title] = heading if others else first or heading
+    return names if len(set(names.values())) == len(names) else headings
 
 
 def _is_superseded(cell: CellScores, cells: Sequence[CellScores]) -> bool:
@@ -154,7 +171,7 @@ def _draw_charts(cells: Sequence[CellScores]) -> Markup | None:
         return None
     y_axis, x_axis, *panel_axes = axes
     panel_options = {axis.option for axis in panel_axes}
-    headings = _build_column_headings(cells)
+    headings = _name_columns(cells)
     cells_by_panel: dict[tuple[str, str], list[CellScores]] = {}
     for cell in cells:
         if y_axis.option in cell.options and x_axis.option in cell.options:
@@ -170,7 +187,7 @@ def _draw_charts(cells: Sequence[CellScores]) -> Markup | None:
     panels = figure.subplots(n_rows, n_columns, squeeze=False).ravel()
     for panel, ((title, subtitle), panel_cells) in zip(panels, contents, strict=False):
         _draw_panel(panel, panel_cells, title, y_axis, x_axis)
-        panel.set_title(f"{headings[title]}\n{subtitle}".strip(), fontsize=9)
+        panel.set_title(f"{figures.escape_math(headings[title])}\n{subtitle}".strip(), fontsize=9)
     for panel in panels[len(contents) :]:
         panel.set_axis_off()
     return figures.render_svg(figure, "sweep", "Scores over two swept settings")

@@ -77,6 +77,14 @@ class SweepResult:
             if result.failure is not None
         ]
 
+    def list_remarks(self) -> list[str]:
+        """Return what each cell would print as a single run, such as the decision of `until`."""
+        return [
+            f"In the cell {format_value(result.cell.name)}: {remark}"
+            for result in self.cells
+            for remark in (result.outcome.remarks if result.outcome else ())
+        ]
+
     def format_table(self) -> str:
         """Return a text table with one line per combination of the swept settings."""
         headers = ["cell", "images", "rows", "computed", "forwards", "failed", "status"]

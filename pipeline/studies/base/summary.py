@@ -74,6 +74,7 @@ class CellScore:
         contradicted_by: The fingerprints of the scores over which this score leads only because it
             covers other images.
         is_weak: Whether the run has controls, and the method is not shown to beat them.
+        display_name: The method and the metric as the main table calls them, if there is one.
     """
 
     fingerprint: str
@@ -85,6 +86,7 @@ class CellScore:
     shared_name: str = ""
     contradicted_by: frozenset[str] = frozenset()
     is_weak: bool = False
+    display_name: str = ""
 
 
 @dataclass(frozen=True, kw_only=True)

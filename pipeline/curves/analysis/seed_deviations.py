@@ -1,0 +1,185 @@
+"""Measure how much a method's mean varies between seeds.
+
+A confidence interval says how much a mean depends on the images. The deviation here is the sample
+standard deviation of one mean for each seed.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from ...core.storage import RunView
+from ...core.storage.selections import Selection
+from ...runtime.sweep.definition import get_group_name
+from .cell_index import CellIndex, CellOptions
+from .comparison_groups import ScoredRows
+from .metric_grid import GridCell, MetricGrid
+
+METHOD_SEED = "method"
+DATASET_SEED = "dataset.seed"
+
+
+@dataclass(frozen=True, kw_only=True)
+class SeedDeviation:
+    """The means of one method under one metric, with one mean for each seed.
+
+    Attributes:
+        grid: The index of the grid that has the method. If the seeds have several, it is the first.
+        column: The index of the metric in that grid.
+        method: The title of the method in that grid.
+        source: Whose seed varies: `METHOD_SEED`, or a setting such as `DATASET_SEED`.
+        fingerprints: The rows of all seeds.
+        counts: The number of images behind each mean. They are the images that all seeds have,
+            except that each `DATASET_SEED` has its own images.
+    """
+
+    grid: int
+    column: int
+    method: str
+    source: str
+    fingerprints: Sequence[str]
+    means: Sequence[float]
+    counts: Sequence[int]
+
+    @property
+    def mean(self) -> float:
+        """The mean of the seeds' means."""
+        return float(np.mean(self.means))
+
+    @property
+    def deviation(self) -> float:
+        """The sample standard deviation of the seeds' means."""
+        return float(np.std(self.means, ddof=1))
+
+
+_Entry = tuple[SeedDeviation, GridCell]
+"""A cell of a grid, after a deviation that has only its place and its fingerprints so far."""
+
+
+def measure_seed_deviations(
+    scored_rows: ScoredRows, grids: Sequence[MetricGrid], index: CellIndex
+) -> list[SeedDeviation]:
+    """Measure the deviation for each method and metric that has values under several seeds."""
+    entries = list(_iter_entries(grids))
+    reader = _ValueReader(scored_rows)
+    deviations = [
+        _average_common_images(place, reader.read_seeds(cell))
+        for place, cell in entries
+        if len(cell.fingerprints) > 1
+    ]
+    deviations += _vary_samples(reader, entries)
+    deviations += _vary_other_seeds(reader, entries, grids, index)
+    return [deviation for deviation in deviations if len(deviation.means) > 1]
+
+
+def _iter_entries(grids: Sequence[MetricGrid]) -> Iterator[_Entry]:
+    for number, grid in enumerate(grids):
+        for method in grid.methods:
+            for column, cell in enumerate(method.cells):
+                if cell.n:
+                    place = SeedDeviation(
+                        grid=number,
+                        column=column,
+                        method=method.title,
+                        source=METHOD_SEED,
+                        fingerprints=cell.fingerprints,
+                        means=(),
+                        counts=(),
+                    )
+                    yield place, cell
+
+
+class _ValueReader:
+    """Reads the values of a grid's cell on the I images of the run, with NaN for gaps."""
+
+    def __init__(self, scored_rows: ScoredRows):
+        self.stored_rows = scored_rows.stored_rows
+        self._rows = scored_rows
+        self._groups = {
+            (key["fingerprint"], key["objective"]): i for i, key in enumerate(scored_rows.keys)
+        }
+
+    def read_seeds(self, cell: GridCell) -> np.ndarray:
+        """Return the values of each seed of the method, with the shape (S, I)."""
+        image_N = self.stored_rows.image_N
+        value_SI = np.full((len(cell.fingerprints), image_N.max() + 1), np.nan)
+        for value_I, fingerprint in zip(value_SI, cell.fingerprints, strict=True):
+            row_n = self._rows.ok_rows[self._groups[fingerprint, cell.summary["objective"]]]
+            value_I[image_N[row_n]] = self._rows.value_N[row_n]
+        return value_SI
+
+    def read_pooled(self, cell: GridCell) -> np.ndarray:
+        """Return the mean over the seeds of the method on each image."""
+        return np.ma.masked_invalid(self.read_seeds(cell)).mean(0).filled(np.nan)
+
+
+def _average_common_images(place: SeedDeviation, value_SI: np.ndarray) -> SeedDeviation:
+    """Average each seed over the images that all have. A seed without any value is left out."""
+    value_SI = value_SI[np.isfinite(value_SI).any(1)]
+    value_Sn = value_SI[:, np.isfinite(value_SI).all(0)]
+    if not value_Sn.size:
+        return place
+    return replace(
+        place, means=value_Sn.mean(1).tolist(), counts=[value_Sn.shape[1]] * len(value_Sn)
+    )
+
+
+def _vary_samples(reader: _ValueReader, entries: Sequence[_Entry]) -> Iterator[SeedDeviation]:
+    """Average each method over each sample that a sweep over `dataset.seed` has drawn.
+
+    The rows do not record their sample, so only the samples of the last command are known.
+    """
+    stored_rows = reader.stored_rows
+    requests = stored_rows.run.scope.entries if isinstance(stored_rows.run, RunView) else ()
+    selections = [Selection.read(request.settings.dataset) for request in requests]
+    if len({x.seed for x in selections if x.is_sample}) < 2:
+        return
+    image_n = stored_rows.image_N[stored_rows.first_rows]
+    names = stored_rows.get_image_names(image_n)
+    numbers = dict(zip(names, image_n.tolist(), strict=True))
+    samples: dict[str, dict[Selection, dict[int | None, set[int]]]] = {}
+    for request, selection in zip(requests, selections, strict=True):
+        if selection.is_sample and selection.seed is not None:
+            keys = request.keys_by_shard
+            requested = ((selection.name, x, key) for x in keys for key in keys[x].to_pylist())
+            images = {numbers[name] for name in requested if name in numbers}
+            for fingerprint in request.settings.fingerprints.values():
+                own = samples.setdefault(fingerprint, {})
+                by_seed = own.setdefault(replace(selection, seed=None), {})
+                by_seed.setdefault(selection.seed, set()).update(images)
+    for place, cell in entries:
+        value_I = reader.read_pooled(cell)
+        for by_seed in samples.get(cell.fingerprints[0], {}).values():
+            drawn = (value_I[sorted(images)] for images in by_seed.values() if images)
+            values = [x[np.isfinite(x)] for x in drawn if np.isfinite(x).any()]
+            means = [float(value_n.mean()) for value_n in values]
+            yield replace(place, source=DATASET_SEED, means=means, counts=list(map(len, values)))
+
+
+def _vary_other_seeds(
+    reader: _ValueReader, entries: Sequence[_Entry], grids: Sequence[MetricGrid], index: CellIndex
+) -> Iterator[SeedDeviation]:
+    """Compare the cells that differ only in the seed of a metric, a masking or the like."""
+    families: dict[tuple[object, ...], dict[str, _Entry]] = {}
+    for place, cell in entries:
+        column = grids[place.grid].columns[place.column]
+        result = cell.summary["method"], column.metric, column.objective
+        for options in sorted(index.find_cells(cell.fingerprints)):
+            for source, others in _split_off_seeds(options).items():
+                family = families.setdefault((source, others, *result), {})
+                family[cell.fingerprints[0]] = replace(place, source=source), cell
+    for family in families.values():
+        places, cells = zip(*family.values(), strict=True)
+        fingerprints = [fingerprint for cell in cells for fingerprint in cell.fingerprints]
+        value_SI = np.stack([reader.read_pooled(cell) for cell in cells])
+        yield _average_common_images(replace(places[0], fingerprints=fingerprints), value_SI)
+
+
+def _split_off_seeds(options: CellOptions) -> Mapping[str, CellOptions]:
+    """Return the other options for each seed that belongs to neither a method nor the data set."""
+    return {
+        name.lstrip("+"): tuple(option for option in options if option[0] != name)
+        for name, _ in options
+        if name.endswith(".seed") and get_group_name(name) not in ("methods", "dataset")
+    }
