@@ -155,3 +155,60 @@ def test_a_wide_table_continues_below(tmp_path):
 )
 def test_cells_get_short_distinct_names(option, values, names):
     assert name_cells([{option: value} for value in values.split()]) == names.split()
+
+
+def fail_on(*images):
+    return lambda image: {"status": "failed", "error": "Too dark"} if image in images else {}
+
+
+def test_a_note_names_the_method_and_only_the_cells_that_it_is_about(tmp_path):
+    cells = [make_cell(model, {"x": 0.5}, change=fail_on(0, 1)) for model in "ab"]
+    cells += [make_cell("c", {"x": 0.5}), make_cell("d", {"x": 0.5}, change=fail_on(*range(12)))]
+    partial, total = build_sweep_views(aggregate_cells(tmp_path, *cells))["notes"].paragraphs
+    assert partial.startswith("x, for ")
+    assert "in the cells model=a; model=b: It has failed on 2 of 12 images. Too dark" in partial
+    assert "in the cell model=d: It has failed on 12 of 12 images" in total
+
+
+def make_seed(method, seed, aucs, change=lambda image: {}):
+    """Return the rows and the metadata of a random order with an AUC for each image."""
+    rows = [
+        make_curve_row(f"{i:02}", method, method, **{"auc_probability": auc} | change(i))
+        for i, auc in enumerate(aucs)
+    ]
+    return rows, make_provenance(method, method, methods={method: RANDOM | {"seed": seed}})
+
+
+def test_the_deviation_between_seeds_covers_only_their_common_images(tmp_path):
+    seeds = [
+        make_seed("random_0", 0, [0.9, 0.1, 0.3]),
+        make_seed("random_1", 1, [0.0, 0.3, 0.5], fail_on(0)),
+        make_seed("random_2", 2, [0.1, 0.5, 0.7]),
+    ]
+    options = AggregationOptions(resamples=2, grid=2)
+    views = build_views(aggregate_curves(write_parts(tmp_path, *seeds), options))
+    (row,) = views.supplements["seeds"].table.rows
+    assert row[1:] == ["Random (3 seeds)", "3", "2", "0.400", "0.200"]
+
+
+def test_cells_that_differ_in_the_seed_of_a_masking_get_a_deviation(tmp_path):
+    cells = []
+    for seed, auc in enumerate([0.1, 0.3, 0.5]):
+        name = f"noise(seed={seed})"
+        columns = {"masking": name, "curve_masking": name, "auc_probability": auc}
+        rows = [make_curve_row(f"{i:02}", name, "x", **columns) for i in range(3)]
+        record = CellRecord({"masking.seed": str(seed)}, {"x": name})
+        cells.append(([(rows, make_provenance(name, "x"))], record))
+    (row,) = build_views(aggregate_cells(tmp_path, *cells)).supplements["seeds"].table.rows
+    assert row[1:] == ["x", "3 of masking.seed", "3", "0.300", "0.200"]
+
+
+def test_two_pools_of_seeds_never_share_a_name(tmp_path):
+    seeds = [make_seed(f"random_{seed}", seed, [0.5]) for seed in range(4)]
+    for _, provenance in seeds[2:]:
+        (settings,) = provenance["config"]["methods"].values()
+        settings["_target_"] = "pipeline.attribution.methods.controls.PixelNoise"
+    options = AggregationOptions(resamples=2, grid=2)
+    pools = aggregate_curves(write_parts(tmp_path, *seeds), options).pooled_groups
+    titles = ["random_0 and random_1 (2 seeds)", "random_2 and random_3 (2 seeds)"]
+    assert [pool.name.title for pool in pools] == titles

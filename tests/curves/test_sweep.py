@@ -1,7 +1,11 @@
 """`run -m` computes all cells, and ends with one report."""
 
+import re
+import shutil
 from pathlib import Path
+from statistics import fmean, stdev
 
+import pyarrow.parquet as pq
 import pytest
 import torch
 
@@ -53,9 +57,115 @@ def test_one_report_has_all_checkpoints_and_names_the_failed_cell(capsys, monkey
     assert "holds in all cells" in summary.texts["cells/verdict"]
     assert repr(load_comparison("out")) in output
 
+    files = parse_csv(Path("out/tables/files.csv").read_text())
+    numbered = [row for row in files if row["file"].startswith(("results", "maskings"))]
+    assert len(numbered) == 4 and ">Files of the cells<" in page
+    for row in numbered:
+        weights = row["cells"].removeprefix("the cell model.weights=")
+        (model,) = {x["model"] for x in rows if x["sweep.model.weights"] == weights}
+        latex = Path(f"out/tables/{row['file']}.tex").read_text().replace("\\_", "_")
+        assert f"Results for {model}," in latex and row["cells"] in latex
+        assert re.search(rf"\n{row['file']} .* {row['cells']}\n", output)
+
 
 def test_a_resumed_search_reports_its_earlier_trials_too():
     settings = ("model.weights=a.pth", "methods=[random_0]", "masking=blur", "sweep=optuna")
     for n_trials in (1, 2):
         assert run_sweep(*settings, "masking.sigma=interval(1,3)", f"sweep.trials={n_trials}") == 0
     assert Path("out/tables/cells.txt").read_text().count("sigma=") == 2
+
+
+FAULTY_METHODS = """
+def blank(model, images, targets, gain=1.0):
+    return gain * images.sum(1)
+
+def bright(model, images, targets):
+    return images.sum(1)
+"""
+
+
+@pytest.mark.parametrize("strategy", ["grid", "optuna"])
+def test_empty_heatmaps_are_reported_with_their_cell_also_for_stored_rows(capsys, strategy):
+    Path("faulty.py").write_text(FAULTY_METHODS)
+    settings = ["model.weights=a.pth", "methods=[faulty.py:blank]", "methods.blank.gain=0"]
+    settings += ["players.grid=2,4", f"sweep={strategy}"]
+    settings += ["sweep.trials=6"] * (strategy == "optuna")
+    for _ in range(2):
+        assert run_sweep(*settings) == 0
+        output = " ".join(capsys.readouterr().out.split())
+        assert output.count("blank, in all cells: The heatmap is empty for") == 1
+
+
+def test_the_notes_of_a_sweep_reach_every_output(capsys, monkeypatch):
+    logged = []
+    monkeypatch.setattr(tracking, "log_aggregation", lambda _, summaries: logged.extend(summaries))
+    Path("faulty.py").write_text(FAULTY_METHODS)
+    settings = ("model.weights=a.pth", "methods=[faulty.py:blank,faulty.py:bright,controls]")
+    assert run_sweep(*settings, "methods.blank.gain=0,1", "players.grid=2,4") == 0
+    outputs = [
+        " ".join(capsys.readouterr().out.split()),
+        Path("out/report/index.html").read_text(),
+        logged[0].texts["notes/verdict"],
+        " ".join(load_comparison("out").notes),
+    ]
+    for output in outputs:
+        assert "blank, in the 2 cells with methods.blank.gain=0: The heatmap is empty" in output
+        assert re.search("bright, for [^:]* in all cells: [^.]* controls", output)
+
+
+def read_values(**labels) -> list[dict]:
+    """Read the successful rows without the library."""
+    files = Path("out/results").rglob("*.parquet")
+    rows = (row for file in files for row in pq.read_table(file).to_pylist())
+    return [x for x in rows if x["status"] == "ok" and labels.items() <= x.items()]
+
+
+def test_the_deviation_between_swept_seeds_is_that_of_the_raw_rows(capsys, monkeypatch):
+    logged = []
+    monkeypatch.setattr(tracking, "log_aggregation", lambda _, summaries: logged.extend(summaries))
+    settings = ("model.weights=a.pth", "methods=[random_0]", "methods.random_0.seed=0,1,2")
+    assert run_sweep(*settings, "players.grid=3,4") == 0
+    records = parse_csv(Path("out/tables/seeds.csv").read_text())
+    assert len(records) == 4
+    texts = [Path(f"out/{x}").read_text() for x in ("tables/seeds.tex", "report/index.html")]
+    texts.append(capsys.readouterr().out)
+    for record in records:
+        players = record["cell"].replace("players.grid=", "grid")
+        rows = read_values(players=players, objective=record["metric"].split()[0])
+        seeds = {row["fingerprint"] for row in rows}
+        means = [fmean(x["value"] for x in rows if x["fingerprint"] == seed) for seed in seeds]
+        assert (int(record["seeds"]), int(record["n"])) == (3, len(rows) / 3)
+        assert float(record["sd"]) == pytest.approx(stdev(means)) != 0
+        assert all(f"{stdev(means):.3f}" in text for text in texts)
+    deviations = [float(record["sd"]) for record in records]
+    assert load_comparison("out").seeds["sd"].to_pylist() == pytest.approx(deviations)
+    panel = logged[0].build_panels(0)["seeds/table"]
+    assert [row["sd"] for row in panel.rows] == pytest.approx(deviations)
+
+
+def test_each_seed_of_the_data_set_is_averaged_over_its_own_images():
+    settings = ("model.weights=a.pth", "methods=[saliency]", "dataset.limit=3")
+    assert run_sweep(*settings, "dataset.seed=0,1,2") == 0
+    records = load_comparison("out").seeds.to_pylist()
+    assert [(x["seed_of"], x["seeds"], x["n"]) for x in records] == [("dataset.seed", 3, 3)] * 2
+    means = []
+    for seed in range(3):
+        shutil.rmtree("out")
+        assert run_sweep(*settings, f"dataset.seed={seed}") == 0
+        means.append(fmean(row["value"] for row in read_values(objective="insertion")))
+    assert records[0]["sd"] == pytest.approx(stdev(means), abs=1e-6) and stdev(means) > 1e-4
+
+
+def test_each_metric_has_its_own_table_of_cells(capsys):
+    settings = ("model.weights=a.pth", "methods=[gradcam,saliency,moxi_deletion]")
+    assert run_sweep(*settings, "metrics=[sparseness,regions]", "players.grid=2,4") == 0
+    output = capsys.readouterr().out
+    assert output.count("Mean and rank of each method") == 2 and "widest interval" not in output
+    text = Path("out/tables/cells.txt").read_text()
+    assert "sparseness" in text and "insertion" not in text and text.count("MoXI") == 2
+    objectives = {row["objective"] for row in parse_csv(Path("out/tables/cells.csv").read_text())}
+    assert objectives == {"insertion", "deletion"}  # Programs read both.
+    for record in parse_csv(Path("out/tables/cells_regions.csv").read_text()):
+        labels = {name: record[name] for name in ("method", "objective")}
+        rows = read_values(**labels, players="grid4", measure="auc_probability")
+        assert float(record["value/grid=4"]) == pytest.approx(fmean(x["value"] for x in rows))

@@ -169,7 +169,9 @@ def _vary_other_seeds(
             for source, others in _split_off_seeds(options).items():
                 family = families.setdefault((source, others, *result), {})
                 family[cell.fingerprints[0]] = replace(place, source=source), cell
-    for family in families.values():
+    # Cells that differ in a further setting may still share the rows of a method.
+    distinct = {(key[0], key[-1], *family): family for key, family in families.items()}
+    for family in distinct.values():
         places, cells = zip(*family.values(), strict=True)
         fingerprints = [fingerprint for cell in cells for fingerprint in cell.fingerprints]
         value_SI = np.stack([reader.read_pooled(cell) for cell in cells])
