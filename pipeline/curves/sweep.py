@@ -5,8 +5,8 @@ import sys
 from collections.abc import Container, Sequence
 from functools import partial, reduce
 
-from ..core.components import build_component
-from ..core.storage import RowScope, Storage
+from ..core.components.options import Settings
+from ..core.storage import Storage
 from ..errors import UnusableMethodError
 from ..runtime.completion import compute_sweep, print_failed_rows
 from ..runtime.run.outcome import Outcome
@@ -33,13 +33,11 @@ def sweep_main_job(sweep: Sweep, optional_methods: Container[str] = ()) -> int:
     results = compute_cells(sweep, optional_methods)
     print_failed_rows(results.total)
     failures = results.describe_failures()
-    results_by_out: dict[str, list[CellResult]] = {}
-    for result in results.cells:
-        if result.has_successful_rows:
-            results_by_out.setdefault(result.cell.settings["out"], []).append(result)
     try:
-        for results_of_out in results_by_out.values():
-            _report_cells(sweep, results_of_out, failures)
+        if results.search_cell is None:
+            _report_grid(sweep, results.cells, failures)
+        else:
+            _report_search(sweep.compose(results.search_cell.options).settings, failures)
     finally:
         for failure in failures:
             print(f"error: {failure}", file=sys.stderr)
@@ -65,13 +63,19 @@ def _complete_cell(
         return session.complete(prepare_run(settings), cell.name)
 
 
-def _report_cells(sweep: Sweep, results: Sequence[CellResult], failures: Sequence[str]) -> None:
-    """Write the report of the cells that share a run directory."""
-    settings = sweep.compose(results[0].cell.options).settings
-    scope: RowScope | None
-    if build_component(sweep.strategy, "sweep").adaptive:  # A resumed search has earlier trials.
-        scope, cells = None, load_cell_records(Storage(settings["out"]))
-    else:
-        scope = reduce(operator.or_, (result.outcome.scope for result in results if result.outcome))
-        cells = [result.record for result in results]
-    write_report(settings, scope=scope, cells=cells, notes=failures)
+def _report_grid(sweep: Sweep, results: Sequence[CellResult], failures: Sequence[str]) -> None:
+    """Write one report for the cells of each run directory."""
+    results_by_out: dict[str, list[CellResult]] = {}
+    for result in results:
+        if result.has_successful_rows:
+            results_by_out.setdefault(result.cell.settings["out"], []).append(result)
+    for own in results_by_out.values():
+        settings = sweep.compose(own[0].cell.options).settings
+        scope = reduce(operator.or_, (result.outcome.scope for result in own if result.outcome))
+        write_report(settings, scope=scope, cells=[result.record for result in own], notes=failures)
+
+
+def _report_search(settings: Settings, failures: Sequence[str]) -> None:
+    """Write the report of all successful trials, including those of earlier commands."""
+    if cells := load_cell_records(Storage(settings["out"])):
+        write_report(settings, cells=cells, notes=failures)

@@ -164,7 +164,8 @@ def fail_on(*images):
 def test_a_note_names_the_method_and_only_the_cells_that_it_is_about(tmp_path):
     cells = [make_cell(model, {"x": 0.5}, change=fail_on(0, 1)) for model in "ab"]
     cells += [make_cell("c", {"x": 0.5}), make_cell("d", {"x": 0.5}, change=fail_on(*range(12)))]
-    partial, total = build_sweep_views(aggregate_cells(tmp_path, *cells))["notes"].paragraphs
+    notes = build_sweep_views(aggregate_cells(tmp_path, *cells))["notes"].paragraphs
+    partial, total = (note for note in notes if "failed" in note)
     assert partial.startswith("x, for ")
     assert "in the cells model=a; model=b: It has failed on 2 of 12 images. Too dark" in partial
     assert "in the cell model=d: It has failed on 12 of 12 images" in total

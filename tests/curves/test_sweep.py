@@ -144,6 +144,8 @@ def test_the_deviation_between_swept_seeds_is_that_of_the_raw_rows(capsys, monke
 
 
 def test_each_seed_of_the_data_set_is_averaged_over_its_own_images():
+    shutil.rmtree("pets")
+    pets.save_pets(Path("pets"), [{"name": "cat"}, {"name": "dog"}] * 4, with_boxes=False)
     settings = ("model.weights=a.pth", "methods=[saliency]", "dataset.limit=3")
     assert run_sweep(*settings, "dataset.seed=0,1,2") == 0
     records = load_comparison("out").seeds.to_pylist()

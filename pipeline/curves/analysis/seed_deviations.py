@@ -175,7 +175,9 @@ def _vary_other_seeds(
         places, cells = zip(*family.values(), strict=True)
         fingerprints = [fingerprint for cell in cells for fingerprint in cell.fingerprints]
         value_SI = np.stack([reader.read_pooled(cell) for cell in cells])
-        yield _average_common_images(replace(places[0], fingerprints=fingerprints), value_SI)
+        method = places[0].method.partition(", ")[0]  # The rest names one seed.
+        place = replace(places[0], method=method, fingerprints=fingerprints)
+        yield _average_common_images(place, value_SI)
 
 
 def _split_off_seeds(options: CellOptions) -> Mapping[str, CellOptions]:

@@ -51,10 +51,16 @@ class CellResult:
 
 @dataclass(frozen=True, kw_only=True)
 class SweepResult:
-    """The result of each cell of a sweep, and the `total` work of all cells."""
+    """The result of each cell of a sweep, and the `total` work of all cells.
+
+    Attributes:
+        search_cell: For an adaptive search, a valid cell that has the settings of all trials. A
+            search that was already finished has no `cells`.
+    """
 
     cells: Sequence[CellResult]
     total: Outcome
+    search_cell: Combination | None = None
 
     @property
     def exit_status(self) -> int:

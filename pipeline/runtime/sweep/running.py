@@ -94,7 +94,8 @@ class _SweepRunner:
     def run_search(self, strategy: Adaptive) -> SweepResult:
         """Run the trials of an adaptive search, and print the result of each."""
         results: list[CellResult] = []
-        settings = self._compose_any_valid_cell().settings
+        search_cell = self._compose_any_valid_cell()
+        settings = search_cell.settings
         run = RunDir(settings["out"], self.kind)
         strategy.check(run, list(settings["methods"]))
         if metrics := settings.get("metrics"):
@@ -121,7 +122,8 @@ class _SweepRunner:
 
             for line in strategy.search(run.out, self.sweep.axes, settings, evaluate_cell):
                 print(line, flush=True)
-            return SweepResult(cells=results, total=session.compute_total_outcome())
+            total = session.compute_total_outcome()
+            return SweepResult(cells=results, total=total, search_cell=search_cell)
 
     def _run_trial(self, session: RunSession, out: str, options: Mapping[str, str]) -> CellResult:
         """Run one trial of a search with the values in `options`, and return its result.
