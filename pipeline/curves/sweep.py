@@ -37,7 +37,8 @@ def sweep_main_job(sweep: Sweep, optional_methods: Container[str] = ()) -> int:
         if results.search_cell is None:
             _report_grid(sweep, results.cells, failures)
         else:
-            _report_search(sweep.compose(results.search_cell.options).settings, failures)
+            settings = sweep.compose(results.search_cell.options).settings
+            _report_search(settings, results.cells, failures)
     finally:
         for failure in failures:
             print(f"error: {failure}", file=sys.stderr)
@@ -75,7 +76,10 @@ def _report_grid(sweep: Sweep, results: Sequence[CellResult], failures: Sequence
         write_report(settings, scope=scope, cells=[result.record for result in own], notes=failures)
 
 
-def _report_search(settings: Settings, failures: Sequence[str]) -> None:
-    """Write the report of all successful trials, including those of earlier commands."""
-    if cells := load_cell_records(Storage(settings["out"])):
+def _report_search(
+    settings: Settings, results: Sequence[CellResult], failures: Sequence[str]
+) -> None:
+    """Write the report of all trials, including those of earlier commands."""
+    cells = load_cell_records(Storage(settings["out"]))
+    if cells or any(result.has_successful_rows for result in results):
         write_report(settings, cells=cells, notes=failures)

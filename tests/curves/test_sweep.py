@@ -171,3 +171,13 @@ def test_each_metric_has_its_own_table_of_cells(capsys):
         labels = {name: record[name] for name in ("method", "objective")}
         rows = read_values(**labels, players="grid4", measure="auc_probability")
         assert float(record["value/grid=4"]) == pytest.approx(fmean(x["value"] for x in rows))
+
+
+def test_the_cost_covers_both_searches_if_the_first_metric_uses_only_one():
+    shutil.rmtree("pets")
+    pets.save_pets(Path("pets"), [{"name": "cat"}, {"name": "dog"}] * 4, with_boxes=False)
+    settings = ("model.weights=a.pth", "methods=[moxi_fast]", "dataset.limit=2", "dataset.seed=0")
+    assert run_sweep(*settings, "metrics=[mosaic,regions]") == 0
+    rows = read_values(measure="auc_probability")
+    (record,) = parse_csv(Path("out/tables/results.csv").read_text())
+    assert float(record["forwards"]) == sum(row["evaluations"] for row in rows) / 2

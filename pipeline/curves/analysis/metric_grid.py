@@ -185,6 +185,11 @@ class MetricGrid(NamedTuple):
         is_folded = bool(self.controls)
         return [method for method in self.methods if not (is_folded and method.is_control)]
 
+    def shorten_title(self, method: GridMethod) -> str:
+        """Return a method's title for people, without a masking that all methods have."""
+        maskings = {x["masking"] for column in self.columns for x in column.summaries}
+        return shorten_title(method.title, list(map(str, maskings)) if len(maskings) == 1 else [])
+
     def find_best_control(self, column: int) -> GridMethod | None:
         """Return the one of `controls` with the best mean in a column, if any has a mean."""
         scored = [method for method in self.controls if not math.isnan(method.cells[column].mean)]
@@ -194,7 +199,8 @@ class MetricGrid(NamedTuple):
     @property
     def curve_points(self) -> list[int]:
         """The numbers of points per curve with which the estimated columns were scored."""
-        return sorted({x for column in self.columns if (x := column.stored_metric.curve_points)})
+        estimated = (x for x in self.columns if x.settings and x.settings.is_estimate(x.objective))
+        return sorted({points for x in estimated if (points := x.stored_metric.curve_points)})
 
     @property
     def n_images(self) -> int:
@@ -370,15 +376,22 @@ class _GridBuilder:
     ) -> GridMethod:
         summaries = [column.cells[method].summary for column in columns if method in column.cells]
         fullest = max(summaries, key=lambda summary: summary["n"])
+        # A metric such as the mosaic uses only one of a method's orders, and knows only its cost.
+        costliest = max(summaries, key=lambda x: (self._count_objectives(x), x["n"]))
         return GridMethod(
             title=max(map(self._shorten_title, summaries), key=len),
-            forwards=fullest["evaluations_total"],
+            forwards=costliest["evaluations_total"],
             component=self._rows.settings[fullest["fingerprint"]].method,
             cells=[
                 column.cells.get(method) or _explain_gap(column, fullest["method"], inapplicable)
                 for column in columns
             ],
         )
+
+    def _count_objectives(self, summary: Summary) -> int:
+        """Count the objectives under which a summary's fingerprint has values."""
+        row_ids = ((summary["fingerprint"], objective) for objective in OBJECTIVES)
+        return sum(self._summaries[x]["n"] > 0 for x in row_ids if x in self._summaries)
 
     def _build_cell(self, row_ids: Sequence[tuple[str, str]]) -> GridCell:
         """Build the cell of a method from the rows of each of its seeds."""

@@ -289,7 +289,7 @@ class MetricTable:
                 yield "To score the stored orders again, repeat the command that computed them."
 
     def _name(self, method: GridMethod) -> str:
-        return self.aggregate.styles.format_title(method.title)
+        return self.aggregate.styles.format_title(self.grid.shorten_title(method))
 
 
 def build_metric_tables(aggregate: TableAggregate) -> dict[str, MetricTable]:
