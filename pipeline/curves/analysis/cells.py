@@ -6,7 +6,7 @@ Cells may differ in their model, masking or metric, so methods are compared only
 import itertools
 import math
 from collections import Counter
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Collection, Container, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import NamedTuple
@@ -72,14 +72,12 @@ class MethodPair:
         leads: The mean lead on their common images, which is negative where `second` is better. A
             cell is left out if the displayed means contradict that lead.
         significant: The cells in which the lead differs from 0 significantly.
-        are_controls: Whether both methods ignore the model, which makes the pair less important.
     """
 
     first: str
     second: str
     leads: Mapping[str, float]
     significant: Sequence[str]
-    are_controls: bool
 
     def list_cells(self, sign: int) -> list[str]:
         """Return the cells in which `first` is ahead for a `sign` of 1, or behind for -1."""
@@ -101,12 +99,14 @@ class Ranking:
     """The methods of one objective, the best first, and their pairs that occur in several cells.
 
     Attributes:
+        controls: The methods that ignore the model.
         results: The result of each method, by the name of the cell.
         conflicts: Why no method is marked as the best, by the name of the cell.
     """
 
     objective: str
     methods: Sequence[str]
+    controls: Collection[str]
     pairs: Sequence[MethodPair]
     results: Mapping[str, Mapping[str, CellResult]]
     conflicts: Mapping[str, Conflict]
@@ -281,18 +281,17 @@ def _rank_objective(
             wins[first if balance > 0 else second] += 1
         if len(leads) > 1:
             pairs.append(
-                MethodPair(
-                    first=first,
-                    second=second,
-                    leads=leads,
-                    significant=significant,
-                    are_controls={first, second} <= controls,
-                )
+                MethodPair(first=first, second=second, leads=leads, significant=significant)
             )
     methods.sort(key=lambda method: -wins[method])
     conflicts = {name: x for name, group in groups.items() if (x := choose_reference(group)[1])}
     return Ranking(
-        objective=objective, methods=methods, pairs=pairs, results=results, conflicts=conflicts
+        objective=objective,
+        methods=methods,
+        controls=controls,
+        pairs=pairs,
+        results=results,
+        conflicts=conflicts,
     )
 
 

@@ -22,6 +22,7 @@ from .column_titles import build_column_titles
 
 TEXT_WIDTH = 100
 MAX_LISTED = 3
+CONTROL_ROW = "best control"
 ARROWS = {1: " ↑", -1: " ↓", 0: ""}
 QUANTITY_STYLES = {
     "lead": ("lead over random", "z.3f"),
@@ -118,19 +119,25 @@ def _build_cell_table(aggregate: CurvesAggregate, metric: MetricRankings, title:
     """Build a row for each curve and method. Only the best method within a cell is bold."""
     cells, format_title = metric.cells, aggregate.styles.format_title
     arrows = {ranking.objective: _choose_arrow(cells, ranking) for ranking in metric.rankings}
+    is_folded = any(grid.controls for grid in aggregate.metric_grids)
     rows, bold_cells, conflicts = [], set(), []
     for ranking in metric.rankings:
         curve = [ranking.objective + arrows[ranking.objective]] * metric.has_curve
-        for method in ranking.methods:
-            row = [format_title(method), *curve]
+        folded = [method for method in ranking.methods if is_folded and method in ranking.controls]
+        lines = [(format_title(x), [x]) for x in ranking.methods if x not in folded]
+        for name, methods in lines + [(CONTROL_ROW, folded)] * bool(folded):
+            row = [name, *curve]
             for cell in cells:
-                if (result := ranking.results.get(cell.name, {}).get(method)) is None:
+                results = ranking.results.get(cell.name, {})
+                best = min(filter(results.get, methods), key=lambda x: results[x].rank, default="")
+                if not best:
                     row.append("-")
                     continue
-                if result.is_best:
+                if results[best].is_best:
                     bold_cells.add((len(rows), len(row)))
-                spec = choose_number_format([result.mean], ".3f")
-                row.append(f"{result.mean:{spec}} ({result.rank})")
+                mean, rank = results[best].mean, results[best].rank
+                text = f"{mean:{choose_number_format([mean], '.3f')}} ({rank})"
+                row.append(f"{text} {format_title(best)}" if best in folded else text)
             rows.append(row)
         conflicts += [
             f"In {name}{f', {ranking.objective}' * metric.has_curve}: {x.describe(format_title)}"
@@ -140,6 +147,7 @@ def _build_cell_table(aggregate: CurvesAggregate, metric: MetricRankings, title:
     rows.append(["images", *[""] * metric.has_curve, *counts])
     arrow = "" if metric.has_curve else "".join(arrows.values())
     caption = f"Mean and rank of each method in each cell, for {title}{arrow}."
+    caption += " The ranks count all controls." * is_folded
     headings, summaries = ["method", *["curve"] * metric.has_curve], []
     for cell in cells:
         own = cell.fingerprints
@@ -236,7 +244,10 @@ def _describe_ranking(
     subject = f"For {ranking.objective}, the ranking" if metric.has_curve else "The ranking"
     if reversed_pairs := [pair for pair in ranking.pairs if pair.is_reversed]:
         reversed_pairs.sort(
-            key=lambda pair: (pair.are_controls, not pair.is_significantly_reversed)
+            key=lambda pair: (
+                {pair.first, pair.second} <= {*ranking.controls},
+                not pair.is_significantly_reversed,
+            )
         )
         sentences = [_describe_reversal(pair, format_title) for pair in reversed_pairs[:MAX_LISTED]]
         if n_more := len(reversed_pairs[MAX_LISTED:]):

@@ -25,7 +25,15 @@ from ..analysis.best_method import BestMethod
 from ..analysis.magnitudes import describe_magnitudes, mark_magnitudes
 from ..analysis.metric_grid import GridCell, GridMethod, MetricGrid
 from ..analysis.summaries import Summary
-from .cells import ARROWS, TEXT_WIDTH, format_wide_table, has_one_ranking, number_stems, wrap_text
+from .cells import (
+    ARROWS,
+    CONTROL_ROW,
+    TEXT_WIDTH,
+    format_wide_table,
+    has_one_ranking,
+    number_stems,
+    wrap_text,
+)
 from .column_titles import build_column_titles
 
 TEXT_MARKS = {"best": "*", "tie": "~", None: ""}
@@ -37,7 +45,6 @@ PARTIAL_MEANS_NOTE = (
     "Each mean covers the images on which its method has a value, and two methods are compared on "
     "the images that both have."
 )
-CONTROL_ROW = "best control"
 Intervals = Literal["brackets", "beside", "below", "footer"]
 """Where a layout puts the intervals. A footer has only the widest of each column."""
 
