@@ -80,6 +80,6 @@ def _report_search(
     settings: Settings, results: Sequence[CellResult], failures: Sequence[str]
 ) -> None:
     """Write the report of all trials, including those of earlier commands."""
-    cells = load_cell_records(Storage(settings["out"]))
+    cells = load_cell_records(Storage(str(settings["out"])))
     if cells or any(result.has_successful_rows for result in results):
         write_report(settings, cells=cells, notes=failures)

@@ -122,6 +122,6 @@ def build_file_view(
         rows.append([stem, content, tables[stem].label or name if stem in tables else name])
     caption = "Files in the folder tables/. Each exists as .txt, .csv, .md and .tex."
     headings = ["file", "table", "results of"]
-    records = [dict(zip(("file", "table", "cells"), row, strict=True)) for row in rows]
+    records = [{"file": stem, "table": content, "cells": name} for stem, content, name in rows]
     table = Table(headings, rows, caption, records=records)
     return SweepView("Files of the cells", table, [])
