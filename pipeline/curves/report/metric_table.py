@@ -9,7 +9,6 @@ from functools import cached_property
 from itertools import zip_longest
 from typing import Literal
 
-from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.tables import (
     Record,
     Table,
@@ -24,7 +23,6 @@ from ..analysis.aggregate import CurvesAggregate, TableAggregate
 from ..analysis.best_method import BestMethod
 from ..analysis.magnitudes import describe_magnitudes, mark_magnitudes
 from ..analysis.metric_grid import GridCell, GridMethod, MetricGrid
-from ..analysis.summaries import Summary
 from .cells import (
     ARROWS,
     CONTROL_ROW,
@@ -283,9 +281,6 @@ class MetricTable:
             yield f"{OPTIMISED_MARK} marks a curve that the method's search has optimised."
         if note := describe_magnitudes(self.aggregate.styles, (cell.summary for cell in cells)):
             yield note
-        summaries = (cell.summary for cell in cells if cell.summary)
-        if not is_text and (note := describe_forward_passes(self.aggregate.styles, summaries)):
-            yield note
         names_by_rules: dict[str, list[str]] = {}
         for method in self.grid.methods:
             for rules in {cell.outdated_rules for cell in method.cells if cell.outdated_rules}:
@@ -332,18 +327,6 @@ def describe_empty_heatmaps(method: GridMethod) -> str:
     """Count the images on which a method's heatmap is constant."""
     images = format_count(method.n_empty, "images")
     return f"The heatmap is empty for {images}, which the means include."
-
-
-def describe_forward_passes(styles: MethodStyles, summaries: Iterable[Summary]) -> str:
-    """Explain the cost of the methods that search twice, or return "" if there are none."""
-    twice = (x for x in summaries if x["evaluations_total"] > x["evaluations"])
-    names = list(dict.fromkeys(styles.format_title(x["method"]) for x in twice))
-    if not names:
-        return ""
-    return (
-        f"{join_words(names)} {'search' if names[1:] else 'searches'} once for insertion and once "
-        "for deletion, and the forward passes are the sum of both searches."
-    )
 
 
 def collect_metric_records(tables: Iterable[MetricTable]) -> list[Record]:

@@ -92,7 +92,7 @@ def build_section(
             "mosaics": draw_mosaics_by_methods,
         }.items()
     }
-    protocols = _build_protocols(aggregate, gallery if n_gallery_images else None)
+    protocols = _build_protocols(views, gallery if n_gallery_images else None)
     return Section(
         html=_render_html(views, columns, metric_charts, gallery, pair_views, pictures, protocols),
         models=list(dict.fromkeys(group.name.model for group in aggregate.groups)),
@@ -117,17 +117,18 @@ class _Protocol(NamedTuple):
     picture: InputPicture | None
 
 
-def _build_protocols(aggregate: CurvesAggregate, gallery: Gallery | None) -> list[_Protocol]:
+def _build_protocols(views: ResultViews, gallery: Gallery | None) -> list[_Protocol]:
     """Describe each table. A picture that an earlier table has shown is not repeated."""
     protocols: list[_Protocol] = []
-    for number, grid in enumerate(aggregate.metric_grids):
+    for number, table in enumerate(views.metric_tables.values()):
+        aggregate, grid = views.aggregate, table.grid
         paragraph, _, settings = describe_protocol(aggregate, grid).rpartition("\n")
         picture = None
         if gallery is not None and number < MAX_PICTURED_GRIDS:
             picture = draw_input(aggregate, grid, gallery)
         picture = None if picture in (x.picture for x in protocols) else picture
         facts = state_table(aggregate, grid).list_records()
-        protocols.append(_Protocol(grid.label, paragraph, settings, facts, picture))
+        protocols.append(_Protocol(table.label, paragraph, settings, facts, picture))
     return protocols
 
 

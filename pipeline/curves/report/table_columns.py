@@ -35,7 +35,7 @@ class TableColumn:
     @property
     def setup(self) -> str:
         """What tells the table from the other tables of the run, if there are any."""
-        return self.table.grid.label
+        return self.table.label
 
     @property
     def title(self) -> str:
@@ -58,7 +58,7 @@ class TableColumn:
         """The name and the cell of each method and control that has rows, in the table's order."""
         format_title = self.table.aggregate.styles.format_title
         return [
-            (format_title(method.title), method, method.cells[self.index])
+            (format_title(self.table.grid.shorten_title(method)), method, method.cells[self.index])
             for method in self.table.grid.methods
             if method.cells[self.index].summary
         ]
