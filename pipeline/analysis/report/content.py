@@ -200,7 +200,8 @@ class Section:
         datasets: The datasets that the page's heading lists.
         run: The section's rows. The page lists their failures and their provenance.
         failed_rows: The image, `method` and `error` of those failures, if they are already read.
-        charts: The interactive charts. `data-curves` in the HTML lists their positions here.
+        curves: The mean curves, which an element with the attribute `data-chart` draws.
+        charts: The same curves by metric. `data-curves` selects such an element's charts by index.
         methods: The `name` to display and the `colour` of each method, by its title. The titles
             with a `choice` are offered under that name by the gallery's filter.
         n_images: The number of images in the run, including images that the gallery omits.
@@ -214,6 +215,7 @@ class Section:
     models: Sequence[str]
     datasets: Sequence[str]
     run: RunDir | None = None
+    curves: Sequence[MeanCurve] = ()
     charts: Sequence[CurveChart] = ()
     methods: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     n_images: int = 0
@@ -223,7 +225,14 @@ class Section:
     show_first: bool = False
     failed_rows: pa.Table | None = None
 
-    @property
-    def curves(self) -> list[MeanCurve]:
-        """The curves of all charts."""
-        return [curve for chart in self.charts for curve in chart.curves]
+    def list_charts(self) -> Sequence[CurveChart]:
+        """Return `charts`, or else a chart of `curves` for each objective."""
+        if self.charts:
+            return self.charts
+        lines: dict[str, list[ChartLine]] = {}
+        for curve in self.curves:
+            lines.setdefault(curve.objective, []).append(ChartLine(curve.name.title, [curve]))
+        return [
+            CurveChart(heading=objective, objective=objective, quantity="probability", lines=own)
+            for objective, own in lines.items()
+        ]

@@ -99,6 +99,7 @@ def build_section(
         datasets=list(dict.fromkeys(str(group.summary["dataset"]) for group in aggregate.groups)),
         run=run,
         failed_rows=aggregate.failures.rows,
+        curves=[curve for metric in metric_charts for curve in metric.curves],
         charts=[chart for metric in metric_charts for chart in metric.charts],
         methods=_describe_method_styles(aggregate, columns),
         n_images=n_images,
@@ -206,7 +207,7 @@ def _name_sufficiency(results: Sequence[Sufficiency], columns: TableColumns) -> 
     for result in results:
         column = columns.find_group(result.best.fingerprints[0], "insertion")
         methods = {x.title: replace(x, name=column.name_method(x.title)) for x in result.methods}
-        label = column.add_setup(column.title) if len(results) > 1 else column.setup
+        label = column.add_setup(column.title) if len(results) > 1 or column.setup else ""
         best = methods[result.best.title]
         named.append(replace(result, group_label=label, methods=[*methods.values()], best=best))
     return named

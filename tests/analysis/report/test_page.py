@@ -2,6 +2,7 @@
 
 import json
 import re
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -151,6 +152,13 @@ def test_subsets_and_quantities_have_curves_of_their_own(run):
     n = {c.subset: c.n for c in curves if c.name.title == "random (2 seeds)"}
     assert n == {"all": 6, "correct": 5, "wrong": 1}
     assert {c.subset for c in build_section(run, subset="wrong").curves} == {"wrong"}
+
+
+def test_a_section_with_only_curves_gets_a_chart_for_each_objective(run):
+    section = replace(build_section(run), charts=())
+    charts = read_json_element(render_page(run, section), "data")["charts"]
+    assert [chart["objective"] for chart in charts] == ["insertion", "deletion"]
+    assert sum(len(chart["curves"]) for chart in charts) == len(section.curves)
 
 
 def test_stored_curves_equal_the_plotted_curves(run):

@@ -21,9 +21,9 @@ export function getYRange(quantity) {
   return (_, low, high) => [low - 0.05 * (high - low), high + 0.05 * (high - low)];
 }
 
-/** Fill `host` with the charts that `data-curves` lists, as soon as the reader has unfolded it. */
+/** Fill `host` with the charts that `data-curves` lists, or else with all, as soon as the reader has unfolded it. */
 export function showMeanCurves(host) {
-  const charts = host.dataset.curves.split(",").map((position) => pageData.charts[position]);
+  const charts = host.dataset.curves?.split(",").map((position) => pageData.charts[position]) ?? pageData.charts;
   const fold = host.closest("details:not([open])");
   if (fold) fold.addEventListener("toggle", () => showCharts(host, charts), { once: true });
   else showCharts(host, charts);

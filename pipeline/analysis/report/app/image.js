@@ -11,7 +11,7 @@ import { getDisplayName } from "./styles.js";
 // Each sentence is shown only if some item passes its test.
 const TILES_HELP = [
   [(item) => !isMissing(item.flip), "An order is shown at its flip, which is the step that changes the prediction. The bright parts are visible at that step."],
-  [(item) => item.column && isMissing(item.flip), "Where no flip is known, a part is brighter the higher the method ranks it."],
+  [(item) => item.column && isMissing(item.flip), "A tile that names no step shows the whole ranking, in which brighter parts are more important."],
   [(item) => item.region && !item.region.cured, "The outlined region is visible at the highest point of the insertion curve."],
   [(item) => item.region?.cured, "Hiding the dark regions makes the target class the prediction."],
 ];

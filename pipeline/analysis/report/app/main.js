@@ -25,6 +25,6 @@ startRouter();
 document.querySelectorAll("[data-method]").forEach(applyBarColour);
 document.querySelectorAll("[data-front]").forEach(showOverviewCards);
 document.querySelectorAll("[data-verdict-charts]").forEach(showVerdictCharts);
-document.querySelectorAll("[data-curves]").forEach(showMeanCurves);
+document.querySelectorAll("[data-chart]").forEach(showMeanCurves);
 document.querySelectorAll("[data-interactions]").forEach(showInteractionChart);
 document.querySelectorAll("[data-listed]").forEach(showListedCards);
