@@ -8,7 +8,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from ..analysis.report.content import MeanCurve, describe_estimates
+from ..analysis.report.content import MeanCurve, describe_estimates, shorten_title
 from ..analysis.report.method_styles import STYLES_FILE_STEM
 from ..analysis.statistics import LABEL_COLUMNS, build_typed_table
 from ..attribution.metrics.direction import (
@@ -23,7 +23,6 @@ from ..core.system.counts import format_count
 from ..core.system.terminal import ProgressLines
 from ..studies.base import AggregationOptions, CellScore, Study, StudySummary
 from ..studies.base.summary import FirstText, Panel
-from ..studies.base.titles import shorten_title
 from ..studies.base.work import build_methods
 from .analysis.aggregate import (
     CurvesAggregate,

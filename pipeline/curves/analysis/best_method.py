@@ -6,10 +6,10 @@ The statements word the reference and the tests from which the marks are decided
 from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from ...analysis.report.content import shorten_title
 from ...analysis.report.tables import format_interval
 from ...analysis.statistics.intervals import Interval, get_min_sample_size
 from ...core.system.counts import format_subject, join_words
-from ...studies.base.titles import shorten_title
 from .comparison_groups import ComparisonGroup, GroupLabels, find_differing_labels, format_labels
 from .comparisons import TOO_FEW_IMAGES, Comparisons, Row
 from .curve_sums import AUC_NAMES

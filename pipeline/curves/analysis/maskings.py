@@ -11,12 +11,12 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
+from ...analysis.report.content import shorten_title
 from ...analysis.statistics.intervals import Estimate, estimate_mean, has_too_few_samples
 from ...attribution.methods.base import list_used_maskings
 from ...core.components import get_component_name
 from ...inference.game import OBJECTIVES
 from ...studies.base import AggregationOptions
-from ...studies.base.titles import shorten_title
 from .comparison_groups import (
     ComparedMethod,
     ComparisonGroup,

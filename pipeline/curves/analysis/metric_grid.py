@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
+from ...analysis.report.content import shorten_title
 from ...attribution.methods.base import Method, MethodTraits, list_used_maskings
 from ...attribution.methods.controls import AlmostFlat
 from ...attribution.metrics.direction import ESTIMATE_PREFIX, is_most_important_first
@@ -19,7 +20,6 @@ from ...attribution.metrics.regions import Regions
 from ...core.components import get_component_name
 from ...inference.game import OBJECTIVES
 from ...studies.base import AggregationOptions
-from ...studies.base.titles import shorten_title
 from .comparison_groups import (
     GROUP_HEADINGS,
     ComparisonGroup,

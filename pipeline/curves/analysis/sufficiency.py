@@ -14,9 +14,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ...analysis.report.content import shorten_title
 from ...analysis.statistics.stored_rows import StoredRows
 from ...core.storage.parts import to_float_array
-from ...studies.base.titles import shorten_title
 from .comparison_groups import (
     ComparisonGroup,
     ScoredRows,

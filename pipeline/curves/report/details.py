@@ -101,7 +101,7 @@ def _build_controls(columns: Sequence[TableColumn]) -> Table:
     for control in table.grid.controls:
         cells = [control.cells[column.index] for column in columns]
         means = [{"x": cell.mean, "x_low": cell.low, "x_high": cell.high} for cell in cells]
-        name = table.aggregate.styles.format_title(control.title)
+        name = table.name_method(control)
         rows.append([name, *(format_interval(mean, "x") for mean in means)])
     return Table(["control", *(column.heading for column in columns)], rows).drop_empty_cells()
 
@@ -113,7 +113,7 @@ def _build_costs(columns: Sequence[TableColumn]) -> Table:
     shows_passes = any(len(summaries) > 1 for _, summaries in orders)
     rows = []
     for method, summaries in orders:
-        name = table.aggregate.styles.format_title(method.title)
+        name = table.name_method(method)
         for summary in summaries:
             label = f"{name}, {summary['objective']} order" if len(summaries) > 1 else name
             passes = format_number(summary["evaluations"], ",.0f") if shows_passes else "-"

@@ -162,7 +162,7 @@ class MetricTable:
                 if not is_hidden and (
                     note := describe_gap(self.grid, cell, with_errors=with_errors)
                 ):
-                    names_by_note.setdefault((title, note), []).append(self._name(method))
+                    names_by_note.setdefault((title, note), []).append(self.name_method(method))
         headings_by_note: dict[tuple[str, str], list[str]] = {}
         for (heading, note), names in names_by_note.items():
             subject = "All methods" if len(names) == len(self.grid.methods) else ", ".join(names)
@@ -172,7 +172,7 @@ class MetricTable:
             for (subject, note), heads in headings_by_note.items()
         ]
         empty_notes = [
-            f"{self._name(method)}: {describe_empty_heatmaps(method)}"
+            f"{self.name_method(method)}: {describe_empty_heatmaps(method)}"
             for method in self.grid.methods
             if method.n_empty
         ]
@@ -203,7 +203,7 @@ class MetricTable:
     ) -> Table:
         """Format all cells. Plain text has signs for the marks that other formats set in type."""
         methods, has_controls = self.grid.listed_methods, bool(self.grid.controls)
-        names = [*map(self._name, methods), *[CONTROL_ROW] * has_controls]
+        names = [*map(self.name_method, methods), *[CONTROL_ROW] * has_controls]
         columns = [("method", names + ["widest interval"] * (intervals == "footer"))]
         marked: dict[str | None, set[tuple[int, int]]] = {mark: set() for mark in TEXT_MARKS}
         for index, column in enumerate(self.grid.columns):
@@ -243,7 +243,7 @@ class MetricTable:
             texts.append(_format_cell(cell, intervals, marks, is_weak=cell.is_weak))
         if best := self.grid.find_best_control(index):
             cells.append(best.cells[index])
-            texts.append(f"{_format_cell(cells[-1], intervals)}\n{self._name(best)}")
+            texts.append(f"{_format_cell(cells[-1], intervals)}\n{self.name_method(best)}")
         elif self.grid.controls:
             texts.append("-")
         if intervals == "footer":
@@ -284,13 +284,14 @@ class MetricTable:
         names_by_rules: dict[str, list[str]] = {}
         for method in self.grid.methods:
             for rules in {cell.outdated_rules for cell in method.cells if cell.outdated_rules}:
-                names_by_rules.setdefault(rules, []).append(self._name(method))
+                names_by_rules.setdefault(rules, []).append(self.name_method(method))
         for rules, names in names_by_rules.items():
             yield f"For {join_words(names)}, some values follow {rules}."
             if is_text:
                 yield "To score the stored orders again, repeat the command that computed them."
 
-    def _name(self, method: GridMethod) -> str:
+    def name_method(self, method: GridMethod) -> str:
+        """Return the name of a method's row."""
         return self.aggregate.styles.format_title(self.grid.shorten_title(method))
 
 

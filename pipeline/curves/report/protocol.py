@@ -31,7 +31,9 @@ def describe_protocol(aggregate: CurvesAggregate, grid: MetricGrid) -> str:
 
     A second line lists the settings that the sentences leave out.
     """
-    names = [aggregate.styles.format_title(method.title) for method in grid.listed_methods]
+    names = [
+        aggregate.styles.format_title(grid.shorten_title(method)) for method in grid.listed_methods
+    ]
     results, statement = list_results(aggregate, grid), state_table(aggregate, grid)
     stored = results[0].description.stored
     software = f"Pixel Quorum {stored.versions.get('pixel-quorum', '')}"
@@ -87,7 +89,7 @@ def _describe_explanations(
     by_output: dict[str, list[str]] = {}
     masked: dict[str, list[str]] = {}
     for method in grid.listed_methods:
-        name = aggregate.styles.format_title(method.title)
+        name = aggregate.styles.format_title(grid.shorten_title(method))
         if row := next((cell.summary for cell in method.cells if cell.summary), None):
             stored = aggregate.settings[row["fingerprint"]].stored
             by_output.setdefault(stored.get_explained_output(row["fingerprint"]), []).append(name)
@@ -143,7 +145,7 @@ def _describe_player_maps(aggregate: CurvesAggregate, grid: MetricGrid) -> Itera
                 if column.stored_metric.reads_peak:
                     points_at_middle |= _ranks_players(method)
                 else:
-                    titles[aggregate.styles.format_title(method.title)] = None
+                    titles[aggregate.styles.format_title(grid.shorten_title(method))] = None
     if titles:
         yield (
             f"Where magnitudes matter, each patch of {join_words(list(titles))} had the share of "

@@ -32,6 +32,7 @@ from .gallery_tiles import OrderGallery, build_tiles
 from .interactions import build_interaction_views, list_example_images
 from .mean_curves import MetricCharts, build_metric_charts
 from .method_pictures import PictureLine, draw_images_by_methods
+from .metric_table import shows_main_table
 from .mosaic_pictures import draw_mosaics_by_methods
 from .pair_links import LINKS_LEGEND
 from .pairs import PairView, build_pair_views
@@ -162,7 +163,7 @@ def _render_html(
     return render_template(
         Path(__file__).with_name("section.html"),
         views=views,
-        format_title=aggregate.styles.format_title,
+        shows_main_table=shows_main_table,
         verdicts=list(_place_verdicts(views, columns)),
         accuracies=_format_accuracies(aggregate.groups),
         passes_note=describe_added_passes(aggregate.styles, [summary for _, summary in cells]),

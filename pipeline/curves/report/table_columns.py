@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
-from ...studies.base.titles import shorten_title
+from ...analysis.report.content import shorten_title
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.comparison_groups import GroupLabels
 from ..analysis.magnitudes import mark_magnitudes
@@ -56,9 +56,8 @@ class TableColumn:
     @cached_property
     def rows(self) -> list[tuple[str, GridMethod, GridCell]]:
         """The name and the cell of each method and control that has rows, in the table's order."""
-        format_title = self.table.aggregate.styles.format_title
         return [
-            (format_title(self.table.grid.shorten_title(method)), method, method.cells[self.index])
+            (self.table.name_method(method), method, method.cells[self.index])
             for method in self.table.grid.methods
             if method.cells[self.index].summary
         ]

@@ -11,7 +11,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ...analysis.report import GroupName
-from ...analysis.report.content import shorten_title as shorten_title
 from ...core.storage.provenance import StoredSettings
 from .description import ResultDescription, describe_results
 
