@@ -102,7 +102,8 @@ class RowSettings:
 
     def is_estimate(self, objective: str | None) -> bool:
         """Check whether the metric's column has values that come from a part of their curves."""
-        return bool(self.metric.curve_points) and objective not in self.whole_objectives
+        objectives = {objective} if objective else set(OBJECTIVES)
+        return bool(self.metric.curve_points and objectives.difference(self.whole_objectives))
 
     @property
     def stored(self) -> StoredSettings:

@@ -119,9 +119,7 @@ def _describe_readings(aggregate: CurvesAggregate, grid: MetricGrid) -> Iterator
         curves = "Where a method has an insertion and a deletion order, each curve used its own"
         has_others = any(column.cells and not column.objective for column in grid.columns)
         yield curves + ", and all other metrics used the insertion order" * has_others + "."
-    estimates = list(filter(is_estimate, grid.columns))
-    counts = sorted({column.stored_metric.curve_points or 0 for column in estimates})
-    if points := " or ".join(map(str, counts)):
+    if points := " or ".join(map(str, grid.curve_points)):
         has_exact = any(x.objective and x.cells and not is_estimate(x) for x in grid.columns)
         areas = "The areas that are marked as estimates" if has_exact else "The areas"
         yield (
