@@ -317,6 +317,8 @@ def _name_cell_score(aggregate: CurvesAggregate, summary: Summary) -> str:
         is_same_curve = column.objective in (None, summary["objective"])
         if is_same_curve and summary["fingerprint"] in column.fingerprints:
             (title,) = build_column_titles([column])
+            if not column.objective and summary["evaluations_total"] > summary["evaluations"]:
+                title += f" of its {summary['objective']} order"
             return f"{aggregate.styles.format_title(summary['method'])}: {title}"
     return ""
 

@@ -150,6 +150,7 @@ def test_each_seed_of_the_data_set_is_averaged_over_its_own_images():
     assert run_sweep(*settings, "dataset.seed=0,1,2") == 0
     records = load_comparison("out").seeds.to_pylist()
     assert [(x["seed_of"], x["seeds"], x["n"]) for x in records] == [("dataset.seed", 3, 3)] * 2
+    assert "all their images together" in Path("out/tables/sweep.txt").read_text()
     means = []
     for seed in range(3):
         shutil.rmtree("out")
@@ -163,6 +164,7 @@ def test_each_metric_has_its_own_table_of_cells(capsys):
     assert run_sweep(*settings, "metrics=[sparseness,regions]", "players.grid=2,4") == 0
     output = capsys.readouterr().out
     assert output.count("Mean and rank of each method") == 2 and "widest interval" not in output
+    assert "Grad-CAM: insertion AUC, patches" in Path("out/tables/sweep.md").read_text()
     text = Path("out/tables/cells.txt").read_text()
     assert "sparseness" in text and "insertion" not in text and text.count("MoXI") == 2
     objectives = {row["objective"] for row in parse_csv(Path("out/tables/cells.csv").read_text())}
