@@ -44,11 +44,8 @@ def check_baseline_code(baseline: Baseline, night: Settings) -> list[str]:
         for settings in list_baseline_evaluations(baseline, run, options.plugins)
     ]
     device = choose_local_device(options) if options.is_in_process else "cpu"
-    try:
-        model = load_configured_model(evaluations[0], device)
-    except UsageError:
-        model = None
-    if model is None or not model.weights_hash.startswith(baseline.weights):
+    model = load_baseline_model(baseline, evaluations[0], device)
+    if model is None:
         return [
             "The baseline's checkpoint is no longer at its path, so it is unknown whether your "
             "code still gives the baseline's results."
@@ -58,6 +55,15 @@ def check_baseline_code(baseline: Baseline, night: Settings) -> list[str]:
         # A new architecture is what a night is meant to test, and it changes all other trials.
         return ["warning: The network's code has changed since the baseline was computed."]
     return [note for subject, x in repetitions if (note := _judge(subject.setting, x))]
+
+
+def load_baseline_model(baseline: Baseline, settings: Settings, device: str) -> Model | None:
+    """Load the baseline's checkpoint, or return None if it is no longer at its path."""
+    try:
+        model = load_configured_model(settings, device)
+    except UsageError:
+        return None
+    return model if model.weights_hash.startswith(baseline.weights) else None
 
 
 def _repeat_trials(

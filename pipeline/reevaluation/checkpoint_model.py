@@ -1,7 +1,7 @@
 """Derive the settings that load a new checkpoint, and make sure that it fits its baseline."""
 
 import json
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -58,12 +58,14 @@ def match_baseline(
     label_check: str,
     *,
     may_map_labels: bool = False,
+    check_model: Callable[[Model], None] = lambda _: None,
 ) -> tuple[dict[str, Any], list[str]]:
     """Load the model of `settings`, check its classes, and give it the baseline's preprocessing.
 
     It returns the settings that change, and notes on the preprocessing and on the labels. A
     checkpoint without class names gets those of the baseline. Unless `may_map_labels` is set, its
-    labels must stand for the same outputs without these names too.
+    labels must stand for the same outputs without these names too. `check_model` may refuse the
+    loaded model before any image is read.
     """
     model_settings = dict(settings["model"])
     local_settings = localise_model_files(model_settings)
@@ -76,6 +78,7 @@ def match_baseline(
         model_settings["kwargs"] = inherited | model_settings.get("kwargs", {})
         print(f"The checkpoint is built like the baseline: {format_options(inherited)}.")
     model = load_configured_model({**settings, "model": model_settings}, "cpu")
+    check_model(model)
     matched: dict[str, Any] = {"model": model_settings}
     if baseline.are_classes:
         _check_class_count(model, baseline)

@@ -4,6 +4,7 @@ import dataclasses
 from collections.abc import Mapping
 from contextlib import ExitStack
 from dataclasses import asdict, is_dataclass, replace
+from functools import partial
 from typing import Any
 
 from ..audits.repair.retests import Checkpoint, Reference, retest_checkpoint
@@ -34,6 +35,7 @@ from .baselines import (
     load_baseline,
 )
 from .checkpoint_model import match_baseline, override_model
+from .corrected_baselines import check_baseline_logits, check_findings_preprocessing
 from .locations import advise_moved_images, enter_baseline_directory
 from .nightly import (
     NightInputs,
@@ -91,9 +93,16 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
             raise
         reference = None
         notes.append("The baseline's findings cannot be read, so failure groups may be missing.")
+    if tests_shortcuts and reference:
+        check_findings_preprocessing(baseline, before.stored, reference)
     # The tests of findings read their own settings of the data set, whose labels cannot be mapped.
     matched, model_notes = match_baseline(
-        evaluation, before, config.model, config.label_check, may_map_labels=reference is None
+        evaluation,
+        before,
+        config.model,
+        config.label_check,
+        may_map_labels=reference is None,
+        check_model=partial(check_baseline_logits, baseline, evaluation),
     )
     notes = [*model_notes, *check_baseline_code(baseline, evaluation), *notes]
     evaluation |= matched
@@ -143,6 +152,8 @@ def _compare_findings(settings: dict[str, Any], baseline: Baseline) -> tuple[Nig
             f"{baseline.model}. Restore that directory, or promote another run."
         )
     before = Predictions.from_reference(reference)
+    if config.tolerance.shortcuts is not None:
+        check_findings_preprocessing(baseline, before.stored, reference)
     stored_settings = reference.sources[-1].settings
     dataset = baseline.moved.update_dataset(stored_settings["dataset"])
     model = override_model(reference.checkpoint.settings, config.model)

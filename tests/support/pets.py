@@ -39,6 +39,11 @@ def network(grass: float = 0.0, stamp: float = 0.0) -> nn.Module:
     return nn.Sequential(*layers)
 
 
+def network_with_softmax() -> nn.Module:
+    """Build a network that takes the same weights, and returns probabilities."""
+    return nn.Sequential(*network(), nn.Softmax(1))
+
+
 def draw_pet(
     name: str, rng: np.random.Generator, *, grass: bool = False, stamp: bool = False, side: int = 8
 ) -> tuple[Image.Image, tuple[int, int, int, int]]:

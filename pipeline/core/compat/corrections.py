@@ -52,7 +52,7 @@ def describe_for_model(component: Any, model: Model) -> Any:
 
 def describe_logit_reading(component: Any, model: Model) -> dict[str, str]:
     """Return an entry if a component used to get log-probabilities where it asks for logits."""
-    is_affected = model.skips_softmax and _reads_logits(component)
+    is_affected = model.skips_softmax and reads_logits(component)
     return BEFORE_SOFTMAX if is_affected else {}
 
 
@@ -86,11 +86,11 @@ def has_interpreted_boxes(sample: Sample, field: str) -> bool:
         return False
 
 
-def _reads_logits(component: Any) -> bool:
+def reads_logits(component: Any) -> bool:
     """Check whether a component or one of its parts reacts to a shift of all logits."""
     if isinstance(component, Mapping | list | tuple):
         parts = component.values() if isinstance(component, Mapping) else component
-        return any(map(_reads_logits, parts))
+        return any(map(reads_logits, parts))
     if isinstance(component, MethodObject):  # Only some processes can read its attributes.
         return True
     if isinstance(component, UserFunction) or not dataclasses.is_dataclass(component):
@@ -101,7 +101,7 @@ def _reads_logits(component: Any) -> bool:
         explained == "logit"
         or MethodTraits(component).reads_logits
         or (explained == "unknown" and may_read_model and is_plugin(component))
-        or _reads_logits(
+        or reads_logits(
             [getattr(component, x.name) for x in dataclasses.fields(component) if x.init]
         )
     )

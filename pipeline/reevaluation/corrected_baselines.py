@@ -1,0 +1,83 @@
+"""Refuse a baseline for which a night would blame the checkpoint for a correction of this package.
+
+A corrected preprocessing alone is harmless, because the checkpoint gets that of the baseline.
+"""
+
+import shlex
+from collections.abc import Mapping
+from typing import Any
+
+from ..audits.repair.retests import Reference, get_finding_key
+from ..audits.repair.source import FindingsSource
+from ..core.compat.softmax_rows import SOFTMAX_CAUSE, list_methods_wrong_behind_softmax
+from ..core.storage.provenance import StoredSettings
+from ..core.system.counts import join_words
+from ..curves.rows import CURVES
+from ..errors import UsageError
+from ..models import Model
+from ..studies.base.description import Describer, describe_results
+from ..studies.base.differences import Difference, find_differences, format_differences
+from .baseline_code import load_baseline_model
+from .baseline_settings import list_baseline_evaluations
+from .baselines import Baseline
+
+FIELDS_BESIDES_PREPROCESSING = ("images", "model", "input.decoding", "quantity", "method", "metric")
+GIVEN_FIELD = "input.given_preprocessing"
+
+
+def check_baseline_logits(baseline: Baseline, night: Mapping[str, Any], checkpoint: Model) -> None:
+    """Raise UsageError if the baseline's rows have read behind a softmax that is now skipped."""
+    run, plugins = baseline.open_rows(CURVES), night["plugins"]
+    fingerprints = list(baseline.fingerprints.values())
+    descriptions = describe_results(run.read_stored_settings(fingerprints), plugins)
+    results = [descriptions[fingerprint] for fingerprint in fingerprints]
+    if not (methods := list_methods_wrong_behind_softmax(results, plugins)):
+        return
+    model = checkpoint
+    if results[0].model.name != night["model"].get("name"):  # Another network may end differently.
+        settings = list_baseline_evaluations(baseline, run, plugins)[0]
+        model = load_baseline_model(baseline, settings, "cpu") or checkpoint
+    if model.skips_softmax:
+        raise UsageError(
+            f"baseline={baseline.name}: {SOFTMAX_CAUSE.format(join_words(methods))} Repeat the "
+            "baseline's `pixel-quorum run` with the checkpoint that you trust, and then run "
+            f"{_format_promotion(baseline, '<its directory>')}."
+        )
+
+
+def check_findings_preprocessing(
+    baseline: Baseline, stored: StoredSettings, reference: Reference
+) -> None:
+    """Raise UsageError if only the findings or only the `stored` rows have a corrected input.
+
+    A promotion does not copy the findings, and another command than `run` renews them.
+    """
+    is_night = bool(reference.checkpoint.baseline)
+    for source, finding in reference.list_findings():
+        if is_night and get_finding_key(finding) in reference.checkpoint.outcomes:
+            continue  # The baseline's own night has repeated the tests.
+        differences = _compare_preprocessing(source, stored)
+        given = [x for x in differences if x.field.startswith(GIVEN_FIELD)]
+        resulting = [x for x in differences if x not in given]
+        # A night's settings also give the values that it has inherited, which no user has chosen.
+        is_chosen = any(x.first is not None or not is_night for x in given)
+        if resulting and not is_chosen:
+            out = shlex.quote(source.run.out)
+            raise UsageError(
+                f"baseline={baseline.name}: Its findings and its rows have different inputs, as "
+                "after an upgrade that has corrected the preprocessing: "
+                f"{format_differences(resulting, 'for the findings', 'for the rows')}. Repeat all "
+                f"commands of {out} (`pixel-quorum audit`, or `run` and `findings`), and then run "
+                f"{_format_promotion(baseline, out)}."
+            )
+
+
+def _compare_preprocessing(source: FindingsSource, stored: StoredSettings) -> list[Difference]:
+    searched = source.run.index_stored_settings()[source.stored.evidence["fingerprint"][0].as_py()]
+    first, second = (Describer().describe(side, method="") for side in (searched, stored))
+    return find_differences(first, second, FIELDS_BESIDES_PREPROCESSING)
+
+
+def _format_promotion(baseline: Baseline, out: str) -> str:
+    name = baseline.name if baseline.promoted else "<name>"
+    return f"`pixel-quorum reevaluate promote=true baseline={name} out={out}`"
