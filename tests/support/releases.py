@@ -12,14 +12,18 @@ from tests.support.files import DATA_FILTER
 from tests.support.processes import ROOT
 
 
+def get_archive_path(commit: str) -> Path:
+    return ROOT / "tests" / "fixtures" / f"release_{commit}.tar.xz"
+
+
 @contextmanager
-def unpack_release(commit: str):
+def unpack_release(commit: str, archive_path: Path | None = None):
     """Work in the directory in which a release's archive was made, whose path its files hold."""
     directory = Path(f"/tmp/pixel-quorum-{commit}")
     with FileLock(f"{directory}.lock"):
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(mode=0o700)
-        with tarfile.open(ROOT / "tests" / "fixtures" / f"release_{commit}.tar.xz") as archive:
+        with tarfile.open(archive_path or get_archive_path(commit)) as archive:
             archive.extractall(directory, **DATA_FILTER)
         with chdir(directory):
             yield

@@ -1,10 +1,7 @@
 """What the release d8debf47 has stored opens whole, gives the same tables and is not recomputed.
 
-The archive holds images of `tests.support.pets` with boxes, their weights, and the results of
-`COMMANDS`. `joined` is the join of `first` and `second`. The baseline `main` has `moxi_fast`,
-`mine.py:ours` and `random_0` under `regions` and `energy`. Its run was deleted, so only the
-promoted copy is left. `nights` has checked the same weights against it. The reports, the mean
-curves, the ranks, the locks, the progress and all tables but `results.csv` were left out.
+The archive holds images of `tests.support.pets` with boxes, their weights, and the results of the
+commands in `write_runs`, without the files that `tests.support.pin_release` leaves out.
 """
 
 import csv
@@ -45,6 +42,21 @@ COMMANDS = {
 }
 N_ROWS = {"table": 576, "estimates": 72, "joined": 72}
 NIGHT = ("reevaluate", "baseline=main", "plugins=[tests,torch]", "label_check=skip")
+
+
+def write_runs():
+    """Make the archive's directories. Of the baseline's run, only the promoted copy is left."""
+    baseline = ("methods=[moxi_fast,mine.py:ours,random_0]", "metrics=[regions,energy]")
+    for command in (
+        *(("run", *COMMANDS[out], f"out={out}") for out in COMMANDS if out != "joined"),
+        ("run", *WHOLE_JOIN, "dataset.slice=1/2", "out=second"),
+        ("aggregate", "out=joined", "join=[first,second]"),
+        ("run", *OWN_NETWORK, *baseline, "out=promoted"),
+        ("reevaluate", "promote=true", "baseline=main", "out=promoted"),
+        (*NIGHT, "out=nights", "model.weights=pets.pth"),
+    ):
+        assert run_job_inline(*command) == 0
+    shutil.rmtree("promoted")
 
 
 @pytest.fixture(autouse=True)
