@@ -199,7 +199,9 @@ class MetricGrid(NamedTuple):
     @property
     def curve_points(self) -> list[int]:
         """The numbers of points per curve with which the estimated columns were scored."""
-        estimated = (x for x in self.columns if x.settings and x.settings.is_estimate(x.objective))
+        estimated = (
+            x for x in self.columns if x.settings and x.settings.is_estimate(x.labels.objective)
+        )
         return sorted({points for x in estimated if (points := x.stored_metric.curve_points)})
 
     @property
