@@ -26,11 +26,16 @@ MEASURED_QUANTITIES = {"top1": "top1", "accuracy": "top1"} | dict.fromkeys(
 
 
 class MetricCharts(NamedTuple):
-    """The charts of one metric, insertion first. `setup` tells its table from others."""
+    """The charts of one metric, insertion first.
+
+    Attributes:
+        setup: What tells its table from the other tables of the run.
+        least_first: The objectives whose curves take the least important players first.
+    """
 
     setup: str
     charts: list[CurveChart]
-    takes_least_first: bool
+    least_first: list[str]
 
     @property
     def curves(self) -> list[MeanCurve]:
@@ -46,7 +51,7 @@ def build_metric_charts(aggregate: CurvesAggregate, columns: TableColumns) -> li
     }
     metrics = []
     for metric in columns.group_by_metric():
-        charts, is_reversed = [], []
+        charts, least_first = [], []
         for column in metric:
             content = column.content
             for objective in [content.objective] if content.objective else OBJECTIVES:
@@ -54,9 +59,10 @@ def build_metric_charts(aggregate: CurvesAggregate, columns: TableColumns) -> li
                 if chart.lines:
                     charts.append(chart)
                     measure, directions = content.labels.measure, content.stored_metric.directions
-                    is_reversed.append(not is_most_important_first(measure, objective, directions))
+                    if not is_most_important_first(measure, objective, directions):
+                        least_first.append(objective)
         if charts:
-            metrics.append(MetricCharts(metric[0].setup, charts, any(is_reversed)))
+            metrics.append(MetricCharts(metric[0].setup, charts, least_first))
     return metrics
 
 

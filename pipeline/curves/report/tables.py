@@ -284,8 +284,7 @@ def split_by_metric(
         ):
             rows = [row for row in table.rows if set(row[1:-1]) != {"-"}]
             title = metric[0].add_setup(name_metric(metric)) + mark_magnitudes(summaries)
-            note = describe_magnitudes(aggregate.styles, summaries)
-            tables += [replace(table, rows=rows, title=title, note=note)] * bool(rows)
+            tables += [replace(table, rows=rows, title=title, note="")] * bool(rows)
     return tables
 
 
