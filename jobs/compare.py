@@ -66,7 +66,7 @@ class CompareConfig:
 
 @entry_point("compare", CompareConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Compare two runs, write the files and the report, and print the agreement tables.
+    """Compare two runs, write the files and the report, and print the agreement table.
 
     The exit status is 3 if a threshold of `fail_if` is exceeded.
     """
@@ -79,11 +79,6 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.curves.comparison.matching import match_rows
     from pixel_quorum.curves.comparison.names import DriftNames
     from pixel_quorum.curves.comparison.page import build_comparison_section
-    from pixel_quorum.curves.comparison.tables import (
-        build_agreement_tables,
-        describe_agreement,
-        format_for_terminal,
-    )
     from pixel_quorum.curves.report.image_figure import build_panels
     from pixel_quorum.curves.rows import CURVES
 
@@ -97,15 +92,13 @@ def main(settings: dict[str, Any]) -> None:
     drift = compute_drift(pairs, config.top)
     agreements = agreement.summarize_agreement(drift, confidence=config.confidence)
     names = DriftNames.from_pairs(pairs, drift, MethodStyles.load_for_runs([run, against_run]))
-    tables = build_agreement_tables(agreements, names)
     notes = pairs.format_notes((f"out={run.out}", f"against={against_run.out}"))
-    notes = list(map(names.styles.name_metrics, notes))
     outdated_notes = [run.describe_outdated_rows(), against_run.describe_outdated_rows()]
     pooled_notes = [*describe_pooled_selections(run), *describe_pooled_selections(against_run)]
     magnitudes_note = agreement.list_marked_differences(pairs, drift)
     notes += filter(None, dict.fromkeys([*outdated_notes, *pooled_notes, magnitudes_note]))
 
-    agreement.save_comparison(run, drift, agreements, tables, magnitudes_note)
+    agreement.save_comparison(run, drift, agreements, magnitudes_note)
     section = build_comparison_section(
         (run, against_run),
         drift,
@@ -115,23 +108,16 @@ def main(settings: dict[str, Any]) -> None:
         draw=build_panels,
         gallery=config.gallery,
         plugins=config.plugins,
-        notes=notes,
+        notes=list(map(names.styles.name_metrics, notes)),
     )
     report_location = write_report(
         run, [section], confidence=config.confidence, title="Comparison of two runs", name="drift"
     )
     warnings = [note for note in notes if note.startswith("warning")]
-    remarks = [
-        f"A difference is out={run.out} minus against={against_run.out}, with its "
-        f"{100 * config.confidence:g}% interval.",
-        *(note for note in notes if note not in warnings),
-        f"report: {report_location}",
-    ]
-    paragraphs = ["\n".join(warnings), *map(format_for_terminal, tables), "\n".join(remarks)]
-    print("\n\n".join(filter(None, paragraphs)))
-    violations = agreement.list_exceeded_thresholds(
-        agreements, asdict(config.fail_if), lambda own: describe_agreement(own, names)
-    )
+    remarks = [note for note in notes if note not in warnings]
+    table = agreement.build_agreement_table(agreements)
+    print("\n".join([*warnings, table.to_text(), *remarks, f"report: {report_location}"]))
+    violations = agreement.list_exceeded_thresholds(agreements, asdict(config.fail_if))
     if violations:
         print("\n".join(violations))
         sys.exit(THRESHOLD_EXIT_STATUS)

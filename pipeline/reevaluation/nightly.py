@@ -34,7 +34,7 @@ from ..curves.comparison.drift import compute_drift
 from ..curves.comparison.matching import RunRows, match_rows
 from ..curves.comparison.names import DriftNames
 from ..curves.comparison.page import iter_image_comparisons
-from ..curves.comparison.tables import build_agreement_tables
+from ..curves.comparison.tables import build_report_tables
 from ..data.content import HEATMAP_INPUT_PREFIX, list_heatmap_hashes
 from ..data.identities import read_identities
 from ..errors import UsageError
@@ -205,15 +205,14 @@ def compare_with_baseline(
     history, is_new = _record_result(options, result, inputs, check.quantities)
     agreements = summarize_agreement(drift, confidence=options.rule.confidence)
     drift_names = DriftNames.from_pairs(pairs, drift, styles)
-    tables = build_agreement_tables(agreements, drift_names)
-    save_comparison(run, drift, agreements, tables, list_marked_differences(pairs, drift))
+    save_comparison(run, drift, agreements, list_marked_differences(pairs, drift))
     result.save(run)
     shown = most_changed[: options.gallery]
     explanations = Explanations(
         images=list(
             iter_image_comparisons(runs, shown, drift_names, RUN_NAMES, draw, options.plugins)
         ),
-        tables=tables,
+        tables=build_report_tables(agreements, drift_names),
     )
     _write_report(options, result, history, explanations)
     return result, is_new

@@ -103,7 +103,7 @@ def build_verdict_section(
         },
         magnitudes_note=result.magnitudes_note,
         methods=_tabulate_methods(result),
-        quantities=result.build_table(),
+        quantities=result.build_table(result.styles.format_title),
         metrics=render_metric_comparison(result.metrics) if result.metrics else "",
         trend=plot_trend(history),
         explanations=explanations,

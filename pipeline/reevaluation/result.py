@@ -2,7 +2,7 @@
 
 import json
 import math
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, NamedTuple
 from xml.etree import ElementTree
@@ -212,15 +212,13 @@ class NightlyResult:
             f"at least {n_needed} images."
         )
 
-    def build_table(self) -> Table:
-        """Return a table with the verdict and the statistics of each quantity."""
-        verdicts = self._select_listed_verdicts()
-        return Table(TABLE_HEADERS, [[self._format_title(x), *_format_cells(x)] for x in verdicts])
-
-    def _format_title(self, verdict: QuantityVerdict) -> str:
-        """Return a quantity's title, with the display name of its method if it has one."""
-        subject = self.styles.format_title(verdict.subject) if verdict.method else verdict.subject
-        return replace(verdict, subject=subject).title
+    def build_table(self, format_title: Callable[[str], str] = str) -> Table:
+        """Return the verdict and the statistics of each quantity. `format_title` names methods."""
+        verdicts = (
+            replace(verdict, subject=format_title(verdict.subject)) if verdict.method else verdict
+            for verdict in self._select_listed_verdicts()
+        )
+        return Table(TABLE_HEADERS, list(map(_format_cells, verdicts)))
 
     def to_dict(self) -> dict[str, Any]:
         """Return the content of `verdict.json`."""
@@ -305,7 +303,7 @@ def verdict_to_dict(verdict: QuantityVerdict) -> dict[str, Any]:
 
 
 def _format_cells(verdict: QuantityVerdict) -> list[str]:
-    """Format the cells that follow the title of a quantity."""
+    """Format the table row of one quantity."""
     if verdict.word != INCONCLUSIVE:
         images_needed = "-"
     elif verdict.needed is None:
@@ -313,6 +311,7 @@ def _format_cells(verdict: QuantityVerdict) -> list[str]:
     else:
         images_needed = str(verdict.needed)
     return [
+        verdict.title,
         verdict.word,
         format_number(verdict.mean, "+.4f"),
         f"[{format_number(verdict.low, '+.4f')}, {format_number(verdict.high, '+.4f')}]",

@@ -90,14 +90,12 @@ def test_a_later_method_is_told_from_those_that_it_does_not_show(tmp_path):
     assert name_methods(tmp_path, ["OURS", "Ours", "ours"]) == ["OURS (3)", "Ours (2)", "ours (1)"]
 
 
-def test_outputs_for_people_name_the_origins_and_files_keep_the_settings(tmp_path, capsys):
+def test_outputs_for_people_name_the_origins_and_files_keep_the_settings(tmp_path):
     out = write_run(tmp_path).out
     assert run_job_inline("compare", f"out={out}", f"against={out}", "gallery=0") == 0
-    texts = [capsys.readouterr().out]
     assert run_job_inline("aggregate", f"out={out}", "gallery=0", "tracking=disabled") == 0
     files = ["tables/results.tex", "tables/results.md", "report/index.html", "report/drift.html"]
-    texts += [Path(out, name).read_text() for name in [*files, "drift.md"]]
-    for text in texts:
+    for text in (Path(out, name).read_text() for name in files):
         assert all(name in text.replace("\\", "") for name in SALIENCY_NAMES), text
     later = MethodStyles.load(Storage(out), ())  # As `figures` loads them.
     assert list(map(later.format_title, SALIENCIES)) == SALIENCY_NAMES

@@ -1,14 +1,14 @@
 """Summarise the drift of two runs over all images, and check it against thresholds."""
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...analysis.report.tables import Record, Table
+from ...analysis.report.tables import Record, Table, format_number
 from ...analysis.statistics.groups import split_by_group
 from ...analysis.statistics.intervals import compute_difference_interval
 from ...analysis.statistics.value_ranges import get_difference_range, get_value_range
@@ -142,11 +142,69 @@ def _count_only_in_first(first: pa.ChunkedArray, second: pa.ChunkedArray) -> int
     return int(pc.sum(pc.and_(first, pc.invert(second)).drop_null()).as_py() or 0)
 
 
+def build_agreement_table(agreements: Sequence[Agreement]) -> Table:
+    """Format the summaries for the terminal and the files, under the names of the settings.
+
+    A label has a column only if it differs between the rows or between the runs, but the records
+    for the CSV file have all labels.
+    """
+    labels = select_informative_labels(agreements)
+    headers = [
+        *("method", "objective"),
+        *(label.replace("_", " ") for label in labels),
+        *("images", "measure", "difference", "largest"),
+        *SIMILARITY_HEADERS.values(),
+        *("flips", "now wrong/right"),
+    ]
+    rows = [_format_cells(agreement, labels) for agreement in agreements]
+    return Table(headers, rows, records=list(map(_to_record, agreements)))
+
+
+def _format_cells(agreement: Agreement, labels: Sequence[str]) -> list[str]:
+    """Format one row of the agreement table, with a cell for each of `labels`."""
+    difference = "-"
+    if not math.isnan(agreement.difference):
+        low = format_number(agreement.low, "+.2e")
+        high = format_number(agreement.high, "+.2e")
+        difference = f"{agreement.difference:+.2e} [{low}, {high}]"
+    return [
+        agreement.method,
+        agreement.objective,
+        *(str(agreement.labels[label] or "-") for label in labels),
+        str(agreement.n),
+        agreement.measure,
+        difference,
+        format_number(agreement.largest, ".2e"),
+        *(format_number(agreement.similarities[name], ".3f") for name in SIMILARITY_HEADERS),
+        format_number(agreement.flips, ".3f"),
+        f"{agreement.wrong}/{agreement.right}",
+    ]
+
+
 def _to_record(agreement: Agreement) -> Record:
     """Flatten a summary into one row of `drift.csv`."""
     record = {**agreement.labels, **vars(agreement), **agreement.similarities}
     del record["labels"], record["similarities"]
     return record
+
+
+def select_informative_labels(agreements: Sequence[Agreement]) -> list[str]:
+    """Return the labels that differ between summaries, and both labels where the runs differ."""
+    labels = [
+        label
+        for label in GAME_LABEL_COLUMNS
+        if len({agreement.labels[label] for agreement in agreements}) > 1
+    ]
+    for column in VARIABLE_COLUMNS:
+        against_column = f"against_{column}"
+        # `method` is the only variable column that is not a label. It always has a table column.
+        runs_differ = any(
+            agreement.labels[against_column] != agreement.labels.get(column, agreement.method)
+            for agreement in agreements
+        )
+        if runs_differ:
+            labels += [column, against_column] if column in LABEL_COLUMNS else [against_column]
+    return list(dict.fromkeys(labels))
 
 
 def list_marked_differences(pairs: MatchedRows, drift: pa.Table) -> str:
@@ -161,24 +219,17 @@ def list_marked_differences(pairs: MatchedRows, drift: pa.Table) -> str:
 
 
 def save_comparison(
-    run: Storage,
-    drift: pa.Table,
-    agreements: Sequence[Agreement],
-    tables: Sequence[Table],
-    note: str,
+    run: Storage, drift: pa.Table, agreements: Sequence[Agreement], note: str = ""
 ) -> None:
     """Write `drift.parquet`, `drift.csv` and `drift.md`, replacing any earlier comparison."""
-    records = Table([], [], records=list(map(_to_record, agreements)))
-    markdown = "\n".join(x.to_markdown() for x in [replace(tables[0], note=note), *tables[1:]])
+    table = replace(build_agreement_table(agreements), note=note)
     run.write(run.path("drift.parquet"), parts.serialize_table(drift))
-    run.write(run.path("drift.csv"), records.to_csv().encode())
-    run.write(run.path("drift.md"), markdown.encode())
+    run.write(run.path("drift.csv"), table.to_csv().encode())
+    run.write(run.path("drift.md"), table.to_markdown().encode())
 
 
 def list_exceeded_thresholds(
-    agreements: Sequence[Agreement],
-    thresholds: Mapping[str, float | None],
-    describe: Callable[[Agreement], str],
+    agreements: Sequence[Agreement], thresholds: Mapping[str, float | None]
 ) -> list[str]:
     """Return one line for each violation of the thresholds of `fail_if`.
 
@@ -201,7 +252,7 @@ def list_exceeded_thresholds(
             is_violated = value < threshold if is_minimum else value > threshold
             if is_violated:
                 violations.append(
-                    f"{describe(agreement)}: {name} {value:.4g} "
+                    f"{agreement.method}, {agreement.objective}: {name} {value:.4g} "
                     f"{'<' if is_minimum else '>'} {threshold:g} (fail_if.{name})"
                 )
     return violations

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple, Self
+from typing import Self
 
 import pyarrow as pa
 
@@ -25,19 +25,12 @@ METRIC_LABELS = ("judge", "curve_masking", "players", "objective")
 """The columns of the drift that decide the title of a metric."""
 
 
-class MetricTitle(NamedTuple):
-    """The title of a metric. Only that of a curve names the objective."""
-
-    text: str
-    has_curve: bool = True
-
-
 @dataclass(frozen=True)
 class DriftNames:
     """The names for people. `titles` is indexed by the values of `METRIC_LABELS`."""
 
     styles: MethodStyles = field(default_factory=MethodStyles)
-    titles: Mapping[tuple[str | None, ...], MetricTitle] = field(default_factory=dict)
+    titles: Mapping[tuple[str | None, ...], str] = field(default_factory=dict)
 
     @classmethod
     def from_pairs(cls, pairs: MatchedRows, drift: pa.Table, styles: MethodStyles) -> Self:
@@ -64,15 +57,12 @@ class DriftNames:
         }
         shown = {_identify_column(column): column for column in columns.values()}
         texts = dict(zip(shown, build_column_titles(list(shown.values())), strict=True))
-        titles = {
-            key: MetricTitle(texts[_identify_column(column)], column.objective is not None)
-            for key, column in columns.items()
-        }
+        titles = {key: texts[_identify_column(column)] for key, column in columns.items()}
         return cls(styles, titles)
 
-    def get_title(self, row: GroupKey) -> MetricTitle:
+    def get_title(self, row: GroupKey) -> str:
         """Return the title of a row's metric, or its objective and measure if that is unknown."""
-        fallback = MetricTitle(f"{row['objective']} {row['measure']}")
+        fallback = f"{row['objective']} {row['measure']}"
         return self.titles.get(_identify_metric(row), fallback)
 
 

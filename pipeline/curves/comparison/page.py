@@ -16,7 +16,7 @@ from ..report.gallery_tiles import OrderGallery
 from .agreement import Agreement
 from .drift import DisplayedDrift, DriftedImage, count_changed_images, find_most_drifted_images
 from .names import DriftNames
-from .tables import build_agreement_tables
+from .tables import build_report_tables
 
 MAX_ROWS_PER_IMAGE = 3
 """The number of an image's most drifted rows that are drawn."""
@@ -45,7 +45,7 @@ def build_comparison_section(
         Path(__file__).with_name("section.html"),
         names=names,
         directories=[run.out for run in runs],
-        tables=build_agreement_tables(agreements, drift_names),
+        tables=build_report_tables(agreements, drift_names),
         notes=notes,
         n_changed_images=count_changed_images(drift),
         n_images=len(drift.group_by(["shard", "key"]).aggregate([])),
@@ -155,7 +155,7 @@ def _read_rows(
 
 def _describe_change(row: DisplayedDrift, names: DriftNames) -> str:
     """Summarise a drift row in one line, for the heading of its image."""
-    changes = [f"{names.styles.format_title(row['method'])}, {names.get_title(row).text}"]
+    changes = [f"{names.styles.format_title(row['method'])}, {names.get_title(row)}"]
     if row["difference"] is not None:
         changes[0] += f" {row['difference']:+.3f}"
     if row["iou"] is not None:

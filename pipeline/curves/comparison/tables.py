@@ -1,14 +1,12 @@
-"""Format the agreement of two runs for people: a table of the metrics, and one of the orders."""
+"""Format the agreement of two runs for a report: a table of the metrics, and one of the orders."""
 
 import math
 from collections.abc import Sequence
 from dataclasses import replace
-from itertools import groupby
 from typing import NamedTuple
 
 from ...analysis.report.tables import Table, format_number
-from .agreement import GAME_LABEL_COLUMNS, SIMILARITY_HEADERS, Agreement
-from .drift import VARIABLE_COLUMNS
+from .agreement import SIMILARITY_HEADERS, Agreement, select_informative_labels
 from .names import DriftNames
 
 ORDER_SIMILARITIES = tuple(name for name in SIMILARITY_HEADERS if name != "iou")
@@ -25,13 +23,15 @@ class _Line(NamedTuple):
     values: tuple[str, ...]
 
 
-def build_agreement_tables(agreements: Sequence[Agreement], names: DriftNames) -> list[Table]:
+def build_report_tables(agreements: Sequence[Agreement], names: DriftNames) -> list[Table]:
     """Return the differences of each metric, and the similarities of each method's orders.
 
     A label has a column if it differs between the rows. If it differs only between the runs, the
     title of the first table states it.
     """
-    labels = _select_informative_labels(agreements)
+    labels = select_informative_labels(agreements)
+    # The title of a metric tells metrics and maskings apart, except for those of the two runs.
+    labels = [x for x in labels if x not in METRIC_COLUMNS or _differs_between_runs(x, labels)]
     varying = [x for x in labels if len({own.labels[x] for own in agreements}) > 1]
     constants = "; ".join(
         f"{label.replace('_', ' ')}: {_format_label(agreements[0], label, names)}"
@@ -46,31 +46,13 @@ def build_agreement_tables(agreements: Sequence[Agreement], names: DriftNames) -
     ]
 
 
-def format_for_terminal(table: Table) -> str:
-    """Lay out a table narrowly: headings are wrapped, and a metric stands above its methods."""
-    heads, rows = [head.replace(" ", "\n") for head in table.heads], table.rows
-    if heads[0] == "metric":
-        heads, rows = ["metric and method", *heads[2:]], []
-        for metric, own_rows in groupby(table.rows, lambda row: row[0]):
-            rows.append([metric, *[""] * (len(heads) - 1)])
-            rows += [[f"  {method}", *cells] for _, method, *cells in own_rows]
-    return replace(table, heads=heads, rows=rows).to_text()
-
-
-def describe_agreement(agreement: Agreement, names: DriftNames) -> str:
-    """Name the method and the metric of a summary."""
-    title = names.get_title(agreement.key)
-    order = "" if title.has_curve else f", {agreement.objective} order"
-    return f"{names.styles.format_title(agreement.method)}, {title.text}{order}"
-
-
 def _build_difference_table(
     agreements: Sequence[Agreement], labels: Sequence[str], names: DriftNames
 ) -> Table:
     has_iou = any(not math.isnan(agreement.similarities["iou"]) for agreement in agreements)
     lines = [
         _Line(
-            (names.get_title(own.key).text, *_name_method(own, labels, names)),
+            (names.get_title(own.key), *_name_method(own, labels, names)),
             own.objective,
             (
                 *(str(own.n), _format_difference(own), format_number(own.largest, ".2e")),
@@ -143,19 +125,5 @@ def _format_difference(agreement: Agreement) -> str:
     return f"{agreement.difference:+.2e} [{low}, {high}]"
 
 
-def _select_informative_labels(agreements: Sequence[Agreement]) -> list[str]:
-    """Return the labels that differ between summaries, and both labels where the runs differ.
-
-    The title of a metric already tells metrics and the maskings of their curves apart.
-    """
-    labels = [
-        label
-        for label in GAME_LABEL_COLUMNS
-        if label not in METRIC_COLUMNS and len({own.labels[label] for own in agreements}) > 1
-    ]
-    for column in VARIABLE_COLUMNS:
-        against_column = f"against_{column}"
-        if any(own.labels[against_column] != own.key[column] for own in agreements):
-            # `method` always has a column of its own.
-            labels += [against_column] if column == "method" else [column, against_column]
-    return list(dict.fromkeys(labels))
+def _differs_between_runs(label: str, labels: Sequence[str]) -> bool:
+    return f"against_{label.removeprefix('against_')}" in labels

@@ -1,5 +1,6 @@
 """Test how the rows of two runs are paired, how their drift is measured, and what is written."""
 
+import re
 from itertools import product, zip_longest
 
 import numpy as np
@@ -11,14 +12,13 @@ from scipy.stats import kendalltau, spearmanr
 
 from pipeline.attribution.metrics.direction import get_direction_sign
 from pipeline.curves.comparison.agreement import (
+    build_agreement_table,
     list_exceeded_thresholds,
     summarize_agreement,
 )
 from pipeline.curves.comparison.drift import DRIFT_SCHEMA, compute_drift, find_most_drifted_images
 from pipeline.curves.comparison.matching import match_rows
-from pipeline.curves.comparison.names import DriftNames
 from pipeline.curves.comparison.order_similarity import Orders, compare_orders, compute_iou
-from pipeline.curves.comparison.tables import build_agreement_tables, describe_agreement
 from pipeline.errors import UsageError
 from pipeline.runtime.config.composition import load_preset
 from tests.support.commands import run_job_inline
@@ -38,16 +38,6 @@ def write_run(out, fingerprint="f", keys="abc", **columns):
 def compare_runs(run, other_run, **options):
     rows = compute_drift(match_rows(run, other_run, **options), 0.5)
     return rows, summarize_agreement(rows, **SUMMARY_OPTIONS)
-
-
-def format_differences(agreements) -> str:
-    return build_agreement_tables(agreements, DriftNames())[0].to_text()
-
-
-def list_violations(agreements, thresholds) -> list[str]:
-    return list_exceeded_thresholds(
-        agreements, thresholds, lambda own: describe_agreement(own, DriftNames())
-    )
 
 
 def test_identical_rows_agree_despite_different_fingerprints(tmp_path):
@@ -79,7 +69,7 @@ def test_a_rounding_error_is_no_change_at_any_scale(tmp_path, value, other_value
     assert agreement.difference == pytest.approx(value - other_value, abs=0, rel=1e-6)
 
 
-def test_the_terminal_warns_first_and_names_metrics_as_the_runs_do(tmp_path, capsys):
+def test_the_terminal_warns_first_and_the_report_names_metrics_as_the_runs_do(tmp_path, capsys):
     imputed = "regions(masking=linear_imputation, pooling=rank) at 4 points"
     metrics = {
         "imputed": {"judge": imputed, "curve_masking": "linear_imputation", "stride": 2},
@@ -100,15 +90,17 @@ def test_the_terminal_warns_first_and_names_metrics_as_the_runs_do(tmp_path, cap
             parts.append((rows, stored))
         write_parts(tmp_path / out, *parts)
     assert run_job_inline("compare", f"out={tmp_path}/one", f"against={tmp_path}/two") == 0
-    warning, differences, orders, _ = capsys.readouterr().out.split("\n\n")
+    warning, heading, *lines = capsys.readouterr().out.splitlines()
     assert warning.startswith("warning") and "target is label" in warning
-    assert [line.strip().split("  ")[0] for line in differences.splitlines()[3:]] == [
-        *("estimated deletion AUC, imputed patches", "Grad-CAM"),
-        *("estimated insertion AUC, imputed patches", "Grad-CAM"),
-        *("mosaic", "Grad-CAM"),
+    assert heading.startswith("method") and any(line.startswith("gradcam") for line in lines)
+    page = (tmp_path / "one" / "report" / "drift.html").read_text()
+    differences, orders = re.findall("<table.*?</table>", page, re.DOTALL)[:2]
+    assert re.findall(r"<tr[^>]*>\s*<td>([^<]*)<td>([^<]*)", differences) == [
+        ("estimated deletion AUC, imputed patches", "Grad-CAM"),
+        ("estimated insertion AUC, imputed patches", "Grad-CAM"),
+        ("mosaic", "Grad-CAM"),
     ]
     assert "zero" not in differences and orders.count("Grad-CAM") == 1
-    assert max(map(len, f"{differences}\n{orders}".splitlines())) <= 100
 
 
 def test_difference_on_a_single_image_has_no_interval(tmp_path):
@@ -117,7 +109,7 @@ def test_difference_on_a_single_image_has_no_interval(tmp_path):
         _, agreements = compare_runs(
             run, write_run(tmp_path / f"two{keys}", keys=keys, auc_probability=0.6)
         )
-        assert f"-1.00e-01 {interval_text}" in format_differences(agreements)
+        assert f"-1.00e-01 {interval_text}" in build_agreement_table(agreements).to_markdown()
 
 
 def test_agreement_matches_a_worked_example(tmp_path):
@@ -232,7 +224,7 @@ def test_models_in_one_directory_are_compared_with_where_and_across(tmp_path):
     rows, (agreement,) = compare_runs(mixed_run, mixed_run, where=where, across=["model"])
     assert agreement.labels["model"] == "v2" and agreement.labels["against_model"] == "v1"
     assert rows["against_fingerprint"].to_pylist() == ["f"] * 3
-    assert "model: v2; against model: v1" in format_differences([agreement])
+    assert "against model" in build_agreement_table([agreement]).heads
     with pytest.raises(UsageError, match="two settings for the same images: model is v1 and v2"):
         match_rows(mixed_run, mixed_run, across=["model"])
     with pytest.raises(UsageError, match=r"across=\['modle'\]: Runs cannot .* Use one of model"):
@@ -281,8 +273,8 @@ def test_metrics_without_a_curve_are_compared_by_value(tmp_path):
     assert agreement.difference == -0.25
     assert agreement.loss == 0.25
     assert rows["iou"].null_count == rows["auc_difference"].null_count == 3
-    assert "+0.00" not in format_differences([agreement])
-    assert "-2.50e-01" in format_differences([agreement])
+    assert "+0.00" not in build_agreement_table([agreement]).to_text()
+    assert "-2.50e-01" in build_agreement_table([agreement]).to_text()
 
 
 @pytest.mark.parametrize(
@@ -348,14 +340,17 @@ def test_only_exceeded_thresholds_are_listed(tmp_path):
     )
     _, agreements = compare_runs(run, other_run)
     no_thresholds = dict.fromkeys(("iou", "flips", "loss", "change"))
-    assert list_violations(agreements, no_thresholds) == []
-    assert list_violations(agreements, {"iou": 0.0, "flips": 1.0, "loss": 0.2, "change": 0.2}) == []
-    assert list_violations(
+    assert list_exceeded_thresholds(agreements, no_thresholds) == []
+    assert (
+        list_exceeded_thresholds(agreements, {"iou": 0.0, "flips": 1.0, "loss": 0.2, "change": 0.2})
+        == []
+    )
+    assert list_exceeded_thresholds(
         agreements, {"iou": 0.1, "flips": 0.9, "loss": 0.05, "spearman": -1.0}
     ) == [
-        "moxi, insertion auc_probability: iou 0 < 0.1 (fail_if.iou)",
-        "moxi, insertion auc_probability: flips 1 > 0.9 (fail_if.flips)",
-        "moxi, insertion auc_probability: loss 0.1 > 0.05 (fail_if.loss)",
+        "moxi, insertion: iou 0 < 0.1 (fail_if.iou)",
+        "moxi, insertion: flips 1 > 0.9 (fail_if.flips)",
+        "moxi, insertion: loss 0.1 > 0.05 (fail_if.loss)",
     ]
 
 
@@ -379,7 +374,7 @@ def test_compare_writes_its_files_and_exits_with_3_beyond_a_threshold(tmp_path, 
     rows = pq.read_table(tmp_path / "one" / "drift.parquet")
     assert rows.schema.names == DRIFT_SCHEMA.names and len(rows) == 2
     assert (tmp_path / "one" / "drift.csv").read_text().count("\n") == 2
-    assert "| insertion AUC, regions | moxi | 2 |" in (tmp_path / "one" / "drift.md").read_text()
+    assert (tmp_path / "one" / "drift.md").read_text().startswith("| method | objective |")
     page = (tmp_path / "one" / "report" / "drift.html").read_text()
     assert "1 of 2 images changed" in page and "a: moxi, insertion" in page
     assert page.count("data:image/webp") == 4 and "b: moxi" not in page
