@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from .measures import find_builtin_metrics, get_declared_measures, select_directions
+from .measures import find_builtin_metrics, get_declared_measures, read_boolean, select_directions
 
 Directions = Mapping[str, bool]
 """Whether more is better, by the name of the measure."""
@@ -26,7 +26,12 @@ def is_estimated_measure(measure: str) -> bool:
 
 def get_declared_directions(metric: Any) -> dict[str, bool]:
     """Return the directions that a metric or its class declares, which are none by default."""
-    return dict(getattr(metric, "more_is_better", select_directions(get_declared_measures(metric))))
+    declared = getattr(metric, "more_is_better", select_directions(get_declared_measures(metric)))
+    return {
+        name: read_boolean("more_is_better", value)
+        for name, value in dict(declared).items()
+        if value is not None
+    }
 
 
 def get_measure_name(metric: Any) -> str:

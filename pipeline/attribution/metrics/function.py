@@ -26,7 +26,7 @@ from .heatmap_scales import HeatmapScale, apply_heatmap_scale
 from .importance import compute_pixel_importance
 from .labels import read_labels
 from .masks import MaskReader
-from .measures import Measure, Measures, find_builtin_metrics
+from .measures import Measure, Measures, find_builtin_metrics, read_boolean
 from .protocol import MetricTask
 from .quantus_objects import QuantusMetric, adapt_network, list_quantus_classes
 
@@ -197,7 +197,12 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
             is_located = bool(self.folder or self.member)
             reads_masks = masks is not None and (is_located or masks.default is masks.empty)
             declared = _read_attributes(function)
-            reads_magnitudes = bool(declared.pop("reads_magnitudes", True))
+            if self.better != "declared":
+                declared.pop("more_is_better", None)
+            # A function gives one value for both objectives, so None has no meaning here.
+            for name in declared.keys() & {"more_is_better", "reads_magnitudes"}:
+                declared[name] = read_boolean(f"{self.name}.{name}", declared[name])
+            reads_magnitudes = declared.pop("reads_magnitudes", True)
             scale = declared.pop("heatmap_scale", None)
             if scale not in (None, *get_args(HeatmapScale)):
                 raise UsageError(f"{self.name}.heatmap_scale={scale!r}: Use raw, unit or rank.")

@@ -9,6 +9,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, ClassVar
 
+import numpy as np
+
 from ...core.components.limits import Component
 from ...errors import UsageError
 
@@ -35,7 +37,8 @@ class Measure:
         needs_controls: Whether a heatmap that never asks the model can beat real methods.
 
     Raises:
-        UsageError: If the range is empty, or the tolerance or the scale is not positive.
+        UsageError: If a field has the wrong type, the range is empty, or the tolerance or the
+            scale is not positive.
     """
 
     title: str = ""
@@ -48,6 +51,12 @@ class Measure:
     needs_controls: bool = False
 
     def __post_init__(self) -> None:
+        for name in ("more_is_better", "follows_confidence", "needs_controls"):
+            if name != "more_is_better" or self.more_is_better is not None:
+                object.__setattr__(self, name, read_boolean(name, getattr(self, name)))
+        for name, text in {"title": self.title, "definition": self.definition}.items():
+            if not isinstance(text, str):
+                raise UsageError(f"metrics: The {name} {text!r} of a metric must be a string.")
         if (bounds := self.value_range) is not None:
             is_pair = isinstance(bounds, tuple | list) and len(bounds) == 2
             if not (is_pair and all(map(_is_number, bounds)) and bounds[0] < bounds[1]):
@@ -81,6 +90,13 @@ class BaseMetric(Component):
         super().__init_subclass__(place)
         if "measures" in vars(cls) and "more_is_better" not in vars(cls):
             cls.more_is_better = select_directions(cls.measures)
+
+
+def read_boolean(name: str, value: object) -> bool:
+    """Return a metric's declared truth value, which may be 0 or 1, or raise UsageError."""
+    if not (isinstance(value, int | np.integer | np.bool_) and value in (0, 1)):
+        raise UsageError(f"metrics: A metric declares {name} = {value!r}. Use True or False.")
+    return bool(value)
 
 
 def select_directions(measures: Measures) -> dict[str, bool]:

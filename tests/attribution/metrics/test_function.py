@@ -10,10 +10,14 @@ from PIL import Image
 
 from pipeline.analysis.statistics.directions import read_metric_directions
 from pipeline.api import judge
-from pipeline.attribution.metrics.function import wrap_metric_function
+from pipeline.attribution.metrics.direction import get_declared_directions, get_direction_sign
+from pipeline.attribution.metrics.function import FunctionMetric, wrap_metric_function
+from pipeline.attribution.metrics.measures import Measure
 from pipeline.core.components.user_code import functions
 from pipeline.core.storage import RunDir
 from pipeline.curves.rows import CURVES
+from pipeline.errors import UsageError
+from tests.support import paper
 from tests.support.commands import run_job_inline
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -63,6 +67,68 @@ def test_function_declares_its_direction_and_never_passes_for_a_builtin_measure(
     vars(sparseness)["more_is_better"] = False
     metric = wrap_metric_function(partial(sparseness, power=2))
     assert metric.more_is_better == {"own_sparseness": False}
+
+
+def declare(**attributes):
+    def peak(heatmaps):
+        return heatmaps.max()
+
+    vars(peak).update(attributes)
+    return peak
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("more_is_better", None),
+        ("more_is_better", "false"),
+        ("more_is_better", -1),
+        ("more_is_better", {"peak": False}),
+        ("measure", Measure(more_is_better=None)),
+        ("reads_magnitudes", None),
+        ("reads_magnitudes", "false"),
+        ("follows_confidence", "no"),
+        ("needs_controls", "false"),
+        ("title", 3),
+        ("definition", ("a phrase",)),
+    ],
+)
+def test_declaration_without_a_clear_reading_is_refused(name, value):
+    with pytest.raises(UsageError, match="more_is_better" if name == "measure" else name):
+        _ = wrap_metric_function(declare(**{name: value})).measures
+
+
+@pytest.mark.parametrize(("value", "expected"), [(0, False), (1, True), (np.False_, False)])
+def test_numeric_truth_value_becomes_a_boolean(value, expected):
+    metric = wrap_metric_function(declare(more_is_better=value, needs_controls=value))
+    assert metric.more_is_better["peak"] is metric.measures["peak"].needs_controls is expected
+
+
+@pytest.mark.parametrize("value", [None, "false"])
+def test_setting_replaces_an_unclear_direction(value):
+    metric = FunctionMetric(function=declare(more_is_better=value), name="peak", better="higher")
+    assert metric.measures["peak"].more_is_better is True
+
+
+def test_direction_of_a_class_is_a_boolean_or_follows_the_objective():
+    directions = get_declared_directions(SimpleNamespace(more_is_better={"area": None}))
+    assert get_direction_sign("area", "insertion", directions) == 1
+    assert get_direction_sign("area", "deletion", directions) == -1
+    with pytest.raises(UsageError, match="more_is_better"):
+        get_declared_directions(SimpleNamespace(more_is_better={"area": "false"}))
+
+
+@pytest.mark.usefixtures("without_report")
+@pytest.mark.parametrize("declaration", ["more_is_better = None", "needs_controls = 'no'"])
+def test_command_refuses_an_unclear_declaration_before_any_row(declaration, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    paper.create_project(1)
+    (tmp_path / "peaks.py").write_text(
+        f"def peak(heatmaps):\n    return heatmaps.max()\npeak.{declaration}\n"
+    )
+    with pytest.raises(UsageError, match=declaration.split()[0]):
+        paper.run("methods=[saliency]", "metrics=[peaks.py:peak]", "cluster.actors=0")
+    assert not list(tmp_path.rglob("*.parquet"))
 
 
 class Flipping:
