@@ -7,6 +7,7 @@ from typing import Any
 
 import torch
 from torch import Tensor
+from torch.nn.functional import adaptive_avg_pool2d
 
 from ..attribution.methods import Attribution, HeatMap, Method
 from ..attribution.methods.base import count_usual_forwards
@@ -28,6 +29,7 @@ from ..core.components.user_code import UserFunction
 from ..core.components.user_code.functions import is_stored_reference
 from ..core.components.user_code.versions import find_code_versions
 from ..core.storage.trials import Trial
+from ..core.system.error_messages import translate_errors
 from ..errors import UsageError
 from ..inference.engine import Engine
 from ..inference.game import Game
@@ -36,12 +38,20 @@ from ..inference.masking import Masking
 from ..inference.masking.zero import Zero
 from ..inference.players import View
 from ..models import Model
+from ..models.functions import Score
 from ..models.library_patches import list_library_patches
 from ..models.logits_adapter import restore_softmax
+from ..models.tasks.segmenters import Segmenter
 from ..studies.base.work import build_methods
 from ..studies.base.work.fingerprints import get_architecture_name, select_model_identity
 from ..studies.base.work.reference import TOLERANCES, compute_outputs
-from ..studies.base.work.trials import Subject, TrialImage, TrialResult, sketch_values
+from ..studies.base.work.trials import (
+    UNCHECKED_NETWORK,
+    Subject,
+    TrialImage,
+    TrialResult,
+    sketch_values,
+)
 from .dry_run import Result, run_for_setting
 from .evaluation import Evaluation
 from .explainer import restore_order
@@ -49,6 +59,8 @@ from .explainer import restore_order
 OWN_NETWORKS = ("pipeline.models.own_network.OwnNetwork", "pipeline.models.functions.FunctionModel")
 MAX_PLUGIN_FORWARDS = 256
 """A plugin that needs more passes for an image, such as a search, is judged only by its source."""
+TRIAL_MAP_SIDE = 32
+"""A segmenter's maps are pooled to this size, because many large maps would fill the memory."""
 ORDER_WARNING = (
     "Its result looks like an order of patches, but it is read as a heatmap. Return a grid of "
     "floats in which the best patch has the highest value, such as "
@@ -96,9 +108,10 @@ def iter_subjects(
         if isinstance(metric, FunctionMetric):
             identity = describe(metric, choice.node)
             yield MetricSubject(setting=choice.setting, metric=metric, **identity)
-    if evaluation.model.get("_target_") in OWN_NETWORKS and not evaluation.answer:
-        yield NetworkSubject(setting="model", key=compute_fingerprint(network), model=model)
-        if not list_library_patches(model.unmerged_module):
+    if evaluation.model.get("_target_") in OWN_NETWORKS:
+        subject_class = AnswerSubject if evaluation.answer else NetworkSubject
+        yield subject_class(setting="model", key=compute_fingerprint(network), model=model)
+        if not (isinstance(model.module, Score) or list_library_patches(model.unmerged_module)):
             key = compute_fingerprint([network, "gradient"])
             yield GradientSubject(setting="model", key=key, model=model)
 
@@ -218,17 +231,48 @@ class NetworkSubject(Subject):
     def compute(self, image: TrialImage) -> TrialResult:
         """Return the logits of the image, and of a copy with every second player hidden."""
         _, game = _run(self, _open_game(self.model, image, Zero()))
-        pair_BCHW = torch.stack([image.image_CHW, image.image_CHW * (image.regions_HW % 2)])
         with torch.inference_mode():
-            logits_BK = _get_whole_pass(self.model)(
-                pair_BCHW.to(self.model.device, self.model.dtype)
-            )
+            logits_BK = _get_whole_pass(self.model)(self._build_pair(image))
         return TrialResult(sketch_values(logits_BK), _with_unit(float(game.ends.value_C[1])))
 
     def read_row(self, row: Mapping[str, Any]) -> Tensor | None:
         """Return the log-odds of the whole image, with which a deletion curve starts."""
         has_curve = row["objective"] == "deletion" and row["log_odds"]
         return _with_unit(row["log_odds"][0]) if has_curve else None
+
+    def _build_pair(self, image: TrialImage) -> Tensor:
+        pair_BCHW = torch.stack([image.image_CHW, image.image_CHW * (image.regions_HW % 2)])
+        return pair_BCHW.to(self.model.device, self.model.dtype)
+
+
+@dataclass(frozen=True, kw_only=True)
+class AnswerSubject(NetworkSubject):
+    """The forward pass of a function, a segmenter or another network that is not a classifier.
+
+    It asks no question, so that all settings of `answer` and `target` share one trial.
+    """
+
+    def compute(self, image: TrialImage) -> TrialResult:
+        """Return a segmenter's maps, a function's log-odds, or else the network's stand-ins."""
+        network, pair_BCHW = self.model.module, self._build_pair(image)
+        with translate_errors(f"{self.setting}: Its trial failed"), torch.inference_mode():
+            if isinstance(network, Segmenter):
+                logits_BKhw = network.compute_logit_maps(pair_BCHW).float()
+                return TrialResult(sketch_values(adaptive_avg_pool2d(logits_BKhw, TRIAL_MAP_SIDE)))
+            log_odds = network(pair_BCHW).diff()[:, 0].tolist()
+        return TrialResult(_with_unit(*log_odds), _with_unit(log_odds[0]))
+
+    def read_row(self, row: Mapping[str, Any]) -> Tensor | None:
+        """Return a function's log-odds of the whole image. Other rows depend on their question."""
+        if not (isinstance(self.model.module, Score) and row["log_odds"]):
+            return None
+        return _with_unit(row["log_odds"][0 if row["objective"] == "deletion" else -1])
+
+    def list_warnings(self, trial: Trial) -> list[str]:
+        """Warn if the trial has only stand-ins for the answer."""
+        if isinstance(self.model.module, Score | Segmenter):
+            return []
+        return [f"Its trial does not cover this kind of answer. {UNCHECKED_NETWORK}"]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -267,6 +311,6 @@ def _run(subject: Subject, coroutine: EngineCoroutine[Result]) -> Result:
     return run_for_setting(subject.setting, Engine(subject.model, counts_flops=False), coroutine)
 
 
-def _with_unit(log_odds: float) -> Tensor:
+def _with_unit(*log_odds: float) -> Tensor:
     """Append 1, so that the relative error of log-odds near 0 does not explode."""
-    return torch.tensor([log_odds, 1.0])
+    return torch.tensor([*log_odds, 1.0])

@@ -103,7 +103,7 @@ class Examiner:
         The result is None if no row can tell.
         """
         subject, work = self._find_subject(place), self.work.subworks[place.subwork]
-        if work.answer is not None or not trial.is_repeatable:
+        if (work.answer is not None and subject.role != "network") or not trial.is_repeatable:
             return None
         for ref, rows in self._iter_stored_images(work, fingerprint):
             expected = next((x for x in map(subject.read_row, rows) if x is not None), None)

@@ -132,18 +132,23 @@ class TrialCalls:
     def try_new_images(self, subject: Subject, work: Work) -> tuple[Trial, TrialImage] | None:
         """Return a trial on the first image that works. If none does, a function is refused."""
         errors: list[UsageError] = []
+        is_network = subject.role == "network"
         for ref in _iter_candidates(work):
             try:
                 image = work.read_trial_image(ref, subject)
             except (ValueError, UsageError):  # The image's rows will report the cause.
                 continue
-            except RuntimeError:
-                if not errors:
+            except Exception as error:
+                if is_network:  # A function may fail on single images, with any exception.
+                    continue
+                if not (errors and isinstance(error, RuntimeError)):
                     raise
                 break  # The function's error has left the GPU unusable.
             try:
                 trial = self._make_trial(subject, image, min(torch.get_num_threads(), MAX_THREADS))
             except UsageError as error:
+                if is_network:
+                    continue
                 if not subject.must_succeed:
                     return None
                 notice_error(error)

@@ -7,7 +7,7 @@ from ....core.components.options import Settings
 from ....core.storage import RunDir
 from ....core.storage.trials import Trial, read_earlier_trials, read_trials, save_trials
 from ....studies.base.work import Work
-from ....studies.base.work.trials import Subject
+from ....studies.base.work.trials import UNCHECKED_NETWORK, Subject
 from .caller_trials import ask_caller_to_repeat
 from .examination_sites import Sites, warn_once
 from .examiner import Examiner, Place, iter_placed_subjects
@@ -50,6 +50,8 @@ class Trials:
                     warn_once(f"{subject.setting}: {text}")
                 if not subject.has_declared_version:
                     tried.append(TriedCode(subject, trial, place))
+            elif subject.role == "network":
+                warn_once(f"{subject.setting}: Its trial failed on all images. {UNCHECKED_NETWORK}")
         if from_caller := {
             subject.key: trial
             for subject, trial, _ in tried

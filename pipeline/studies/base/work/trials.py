@@ -25,6 +25,10 @@ from .reference import MIN_NUDGE, NUDGE_FACTOR, count_mantissa_bits, make_noise,
 SKETCH_SIZE = 64
 OTHER_SEEDS = 3
 """Two random values of a metric can agree by chance, so several are drawn."""
+UNCHECKED_NETWORK = (
+    "Stored rows are therefore reused although its code may have changed. After an edit, give a "
+    "new model.version."
+)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
