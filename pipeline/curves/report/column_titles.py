@@ -85,12 +85,17 @@ def is_estimate(column: GridColumn) -> bool:
     return column.settings is not None and column.settings.is_estimate(column.labels.objective)
 
 
+def name_unit(column: GridColumn) -> str | None:
+    """Name what a metric orders or scores, such as "imputed patches", if its title must say so."""
+    unit = "pixels" if column.stored_metric.has_class(PixelSteps) else column.over
+    if not column.stored_metric.ranks_pixels:
+        return unit
+    is_imputed = str(column.labels.curve_masking).startswith("linear_imputation")
+    return f"imputed {unit}" if is_imputed else f"{unit} by rank"
+
+
 def _name_column(column: GridColumn) -> str:
     prefix = "estimated " if is_estimate(column) else ""
-    unit = "pixels" if column.stored_metric.has_class(PixelSteps) else column.over
-    if column.stored_metric.ranks_pixels:
-        is_imputed = str(column.labels.curve_masking).startswith("linear_imputation")
-        unit = f"imputed {unit}" if is_imputed else f"{unit} by rank"
     name = column.metric
     if column.measure in column.stored_metric.own_measures:
         name = column.declaration.title or name
@@ -105,7 +110,7 @@ def _name_column(column: GridColumn) -> str:
             else declared or column.declaration.title or name.replace("_", " ")
         )
     title = " ".join(filter(None, [column.objective, name]))
-    return prefix + ", ".join(filter(None, [title, unit]))
+    return prefix + ", ".join(filter(None, [title, name_unit(column)]))
 
 
 def _name_area(measure: re.Match[str]) -> str:

@@ -19,6 +19,7 @@ from ..analysis.row_settings import StoredMetric
 from .column_titles import (
     CURVE_MEASURE,
     has_own_name,
+    name_unit,
     read_presets,
 )
 
@@ -60,12 +61,19 @@ def describe_metrics(grid: MetricGrid) -> list[str]:
             columns_by_metric.setdefault((column.metric, column.labels.judge), []).append(column)
     sentences = list(map(_describe_metric, columns_by_metric.values()))
     sentences += [text for column in grid.columns for text in _describe_masks(column)]
-    if marked := [x.metric for x in grid.columns if mark_magnitudes(x.summaries)]:
+    if marked := [_name_metric(x) for x in grid.columns if mark_magnitudes(x.summaries)]:
         sentences.append(
             f"The values of {join_words(list(dict.fromkeys(marked)))} depend on a heatmap's "
             "magnitudes, and not only on the order of its pixels."
         )
     return list(dict.fromkeys(sentences))
+
+
+def _name_metric(column: GridColumn) -> str:
+    """Name a metric as its sentence does, which for our curves does not mention the preset."""
+    if column.stored_metric.has_class(PixelSteps, Regions) and not has_own_name(column):
+        return f"the curves over {name_unit(column) or 'pixels'}"
+    return column.metric
 
 
 def _describe_metric(columns: Sequence[GridColumn]) -> str:
@@ -115,7 +123,7 @@ def _describe_curve(columns: Sequence[GridColumn], settings: _StatedSettings) ->
         result += f" up to {100 * settings.end:g}% of the pixels"
     subject = " and ".join(objectives) + f" ({first.metric})" * has_own_name(first)
     return (
-        f"For {subject} over {first.over or 'pixels'}, we took {steps}, the "
+        f"For {subject} over {name_unit(first) or 'pixels'}, we took {steps}, the "
         f"{settings.first} important first, and measured {result}."
     ) + RANKED_PLAYERS * first.stored_metric.ranks_pixels
 
