@@ -117,13 +117,23 @@ def test_every_control_has_its_mean_under_every_metric(summary):
         assert [float(cell.split()[0]) for cell in row[1:]] == pytest.approx(expected)
 
 
-@pytest.mark.parametrize("name", ["auc_probability", "comparisons"])
-def test_tables_for_papers_use_the_readers_words_and_csv_keeps_the_titles(summary, name):
-    files = summary.tables[name].to_all_formats()
+def test_a_table_for_papers_names_its_rows_in_the_readers_words(summary):
+    files = summary.tables["auc_probability"].to_all_formats()
     assert "gradcam, pixel_steps" in files["csv"]
     for text in (files["md"], files["tex"]):
-        assert "AUC, pixels" in text and "Grad-CAM" in text
+        assert "Grad-CAM: AUC, pixels" in text
         assert not re.search(r"gradcam|pixel\\?_steps|auc\\?_|judge", text)
+
+
+@pytest.mark.parametrize(
+    ("name", "headings"),
+    [
+        ("auc_probability", "method | insertion AUC | deletion AUC | forwards/image | images"),
+        ("comparisons", "objective | measure | verdict | difference | better/worse | dz |"),
+    ],
+)
+def test_markdown_files_keep_their_released_columns(summary, name, headings):
+    assert headings in re.sub(" [↑↓]‡?", "", summary.tables[name].to_all_formats()["md"])
 
 
 def test_a_report_without_curves_says_nothing_about_curves(tmp_path):

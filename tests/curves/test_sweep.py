@@ -164,7 +164,7 @@ def test_each_metric_has_its_own_table_of_cells(capsys):
     assert run_sweep(*settings, "metrics=[sparseness,regions]", "players.grid=2,4") == 0
     output = capsys.readouterr().out
     assert output.count("Mean and rank of each method") == 2 and "widest interval" not in output
-    assert "Grad-CAM: insertion AUC, patches" in Path("out/tables/sweep.md").read_text()
+    assert "| regions/gradcam insertion AUC |" in Path("out/tables/sweep.md").read_text()
     text = Path("out/tables/cells.txt").read_text()
     assert "sparseness" in text and "insertion" not in text and text.count("MoXI") == 2
     objectives = {row["objective"] for row in parse_csv(Path("out/tables/cells.csv").read_text())}

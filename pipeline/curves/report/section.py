@@ -41,7 +41,7 @@ from .table_columns import TableColumn, TableColumns
 from .tables import (
     build_changes_table,
     build_confidence_table,
-    build_two_phase_table,
+    build_two_phase_view,
     format_published_sources,
     split_by_metric,
 )
@@ -159,7 +159,6 @@ def _render_html(
     """Fill the template section.html."""
     aggregate = views.aggregate
     cells = [(name, cell.summary) for column in columns for name, _, cell in column.rows]
-    two_phase_table = build_two_phase_table(aggregate, columns)
     return render_template(
         Path(__file__).with_name("section.html"),
         views=views,
@@ -183,7 +182,7 @@ def _render_html(
         confidence_percent=100 * aggregate.confidence,
         confidence_tables=split_by_metric(aggregate, columns, build_confidence_table),
         changes_tables=split_by_metric(aggregate, columns, build_changes_table),
-        two_phase_table=two_phase_table and two_phase_table.for_paper,
+        two_phase_table=build_two_phase_view(aggregate, columns),
         published_sources=format_published_sources([x | {"title": name} for name, x in cells]),
     )
 

@@ -1,6 +1,6 @@
 """Format the statistics of a run as tables for the terminal, the report and `<out>/tables`.
 
-The headings become the column names of CSV files, which users' scripts may read.
+The headings of these files are released in every format, because users' scripts may read them.
 """
 
 import math
@@ -51,11 +51,12 @@ def build_all_tables(views: ResultViews) -> dict[str, Table]:
         measure: _build_measure_files(views, columns, summaries)
         for measure, summaries in group_by_measure(aggregate).items()
     }
+    all_summaries = [group.summary for group in aggregate.groups]
     optional_tables = {
-        "highest_confidence": _build_metric_files(aggregate, columns, build_confidence_table),
-        "changes": _build_metric_files(aggregate, columns, build_changes_table),
-        "comparisons": build_comparison_table(aggregate, columns),
-        "two_phase": build_two_phase_table(aggregate, columns),
+        "highest_confidence": build_confidence_table(aggregate, all_summaries),
+        "changes": build_changes_table(aggregate, all_summaries),
+        "comparisons": build_comparison_table(aggregate),
+        "two_phase": build_two_phase_table(aggregate),
     }
     tables |= {name: table for name, table in optional_tables.items() if table}
     tables |= views.masking_tables
@@ -187,9 +188,7 @@ def _build_paper_layout(views: ResultViews, all_columns: TableColumns, measure: 
     blocks = [_collect_lines(aggregate, metric) for metric in metrics]
     lines = [line for block in blocks for line in block]
     objectives = [name for name in (*OBJECTIVES, None) if any(name in x.cells for x in lines)]
-    columns = [("method", [line.method for line in lines])]
-    if len(blocks) > 1:
-        columns.append(("metric", [line.metric for line in lines]))
+    columns = [("method", [x.method + f": {x.metric}" * (len(blocks) > 1) for x in lines])]
     bold_cells = set()
     for objective in objectives:
         cells = [line.cells.get(objective, GridCell()) for line in lines]
@@ -197,8 +196,7 @@ def _build_paper_layout(views: ResultViews, all_columns: TableColumns, measure: 
         if aggregate.quantity == "value":  # Otherwise, the marks refer to another number.
             bold_cells |= {(row, len(columns)) for row, x in enumerate(cells) if x.mark == "best"}
         arrow = ARROWS[sum({aggregate.get_sign(summary) for summary in summaries if summary})]
-        titles = {x.title for own in metrics for x in own if x.content.objective == objective}
-        heading = titles.pop() if len(titles) == 1 else objective or "mean"
+        heading = " ".join(filter(None, [objective, AUC_NAMES.get(measure, measure)]))
         heading += arrow + mark_magnitudes(summaries)
         columns.append((heading, [_format_optional_interval(x, "value") for x in summaries]))
         if objective and _has_published_auc(summaries):
@@ -288,29 +286,6 @@ def split_by_metric(
     return tables
 
 
-def _build_metric_files(
-    aggregate: CurvesAggregate, columns: TableColumns, build: _BuildTable
-) -> Table | None:
-    """Build a table of all groups, whose layout for a paper has a block for each metric."""
-    table = build(aggregate, [group.summary for group in aggregate.groups])
-    blocks = split_by_metric(aggregate, columns, build)
-    return replace(table, for_paper=_join_blocks(table, blocks)) if table and blocks else table
-
-
-def _join_blocks(table: Table, blocks: Sequence[Table]) -> Table:
-    """Stack the tables of several metrics under the title and the note of `table`."""
-    title = table.title.capitalize()
-    if len(blocks) == 1:
-        return replace(blocks[0], title=f"{title} ({blocks[0].title}).", note=table.note)
-    return Table(
-        ["metric", *blocks[0].heads],
-        [[block.title, *row] for block in blocks for row in block.rows],
-        f"{title}.",
-        ruled_rows=list(accumulate(len(block.rows) for block in blocks[:-1])),
-        note=table.note,
-    )
-
-
 def build_confidence_table(
     aggregate: CurvesAggregate, summaries: Sequence[Summary]
 ) -> Table | None:
@@ -363,7 +338,7 @@ def build_changes_table(aggregate: CurvesAggregate, summaries: Sequence[Summary]
     )
 
 
-def build_comparison_table(aggregate: CurvesAggregate, columns: TableColumns) -> Table | None:
+def build_comparison_table(aggregate: CurvesAggregate) -> Table | None:
     """Build the table of paired differences between each method and a reference.
 
     The reference is the method of the option `against`, or else the best method. The table is None
@@ -378,7 +353,7 @@ def build_comparison_table(aggregate: CurvesAggregate, columns: TableColumns) ->
     for comparison in comparisons:
         comparisons_by_group.setdefault(GroupLabels.from_row(comparison), []).append(comparison)
 
-    rows, blocks = [], {}
+    rows = []
     for group_comparisons in comparisons_by_group.values():
         first = group_comparisons[0]
         row_ids = {(row["fingerprint"], row["objective"]) for row in group_comparisons}
@@ -391,33 +366,18 @@ def build_comparison_table(aggregate: CurvesAggregate, columns: TableColumns) ->
         labels += [first["objective"], first["measure"]]
         rows.append([first["against"], *labels, "reference", "-", "-", "-", "-", "-"])
         rows += [_format_comparison(comparison, labels) for comparison in group_comparisons]
-        column = columns.find(first)
-        blocks.setdefault(column, _build_comparison_block(column, group_comparisons))
     headings = ["method", *(LABEL_HEADINGS[column] for column in label_columns)]
     headings += ["objective", "measure", "verdict", "difference", "better/worse", "dz"]
     headings += ["more images", "images"]
     compared = {row[x] for row in comparisons for x in ("fingerprint", "against_fingerprint")}
     summaries = (x.summary for x in aggregate.groups if x.summary["fingerprint"] in compared)
     note = list_marked_measures(aggregate, summaries)
-    table = Table(headings, rows, title="image by image, against the reference", note=note)
-    ordered = [blocks[column] for column in columns if column in blocks]
-    return replace(table, for_paper=_join_blocks(table, ordered)) if ordered else table
+    return Table(headings, rows, title="image by image, against the reference", note=note)
 
 
-def _build_comparison_block(column: TableColumn, comparisons: Sequence[Row]) -> Table:
-    """Lay out the comparisons of one column for a paper."""
-    rows = [[column.name_method(comparisons[0]["against"]), "reference", *["-"] * 5]]
-    rows += [
-        _format_comparison(row | {"method": column.name_method(row["method"])}, [])
-        for row in comparisons
-    ]
-    heads = ["method", "verdict", "difference", "images better/worse", "Cohen's dz"]
-    return Table([*heads, "more images needed", "images"], rows, column.add_setup(column.title))
-
-
-def build_two_phase_table(aggregate: CurvesAggregate, columns: TableColumns) -> Table | None:
+def build_two_phase_table(aggregate: CurvesAggregate) -> Table | None:
     """Build the table of the estimates that the options `cheap` and `exact` request, if any."""
-    rows, paper_rows = [], []
+    rows = []
     for estimate in aggregate.comparisons.two_phase:
         title = estimate["exact"]
         if estimate["against"] is not None:
@@ -435,19 +395,27 @@ def build_two_phase_table(aggregate: CurvesAggregate, columns: TableColumns) -> 
                 str(estimate["n"] + estimate["others"]),
             ]
         )
-        column = columns.find(estimate)
-        names = map(column.name_method, filter(None, [estimate["exact"], estimate["against"]]))
-        labels = [" minus ".join(names), column.name_method(estimate["cheap"])]
-        paper_rows.append([column.add_setup(column.title), *labels, *rows[-1][4:]])
-    paper_heads = ["metric", "exact method", "cheap method", "estimate for all images"]
-    paper_heads += ["mean of its own images", "its own images", "all images"]
     headings = ["exact", "cheap", "objective", "measure", "of all images", "of its own alone"]
     headings += ["exact on", "images"]
     measures = {estimate["measure"] for estimate in aggregate.comparisons.two_phase}
     summaries = (x.summary for x in aggregate.groups if x.summary["measure"] in measures)
     note = list_marked_measures(aggregate, summaries)
-    paper = Table(paper_heads, paper_rows, title="two-phase estimate", note=note)
-    return replace(paper, heads=headings, rows=rows, for_paper=paper) if rows else None
+    return Table(headings, rows, title="two-phase estimate", note=note) if rows else None
+
+
+def build_two_phase_view(aggregate: CurvesAggregate, columns: TableColumns) -> Table | None:
+    """Give the two-phase estimates the names and the headings of the report."""
+    if not (table := build_two_phase_table(aggregate)):
+        return None
+    rows = []
+    for estimate, row in zip(aggregate.comparisons.two_phase, table.rows, strict=True):
+        column = columns.find(estimate)
+        names = map(column.name_method, filter(None, [estimate["exact"], estimate["against"]]))
+        labels = [" minus ".join(names), column.name_method(estimate["cheap"])]
+        rows.append([column.add_setup(column.title), *labels, *row[4:]])
+    headings = ["metric", "exact method", "cheap method", "estimate for all images"]
+    headings += ["mean of its own images", "its own images", "all images"]
+    return replace(table, heads=headings, rows=rows)
 
 
 def format_published_sources(summaries: Sequence[Summary]) -> str:

@@ -92,9 +92,7 @@ def build_sweep_table(cells: Sequence[CellScores]) -> Table:
     if len(row_sets) < len(cells) and "dataset" in map(get_group_name, options):
         rule += "; cells that share their rows show the mean over all their images together"
     caption = f"Cells of the sweep ({rule})"
-    heads = [*options, *headings.values(), "images"]
-    displayed = Table([*options, *_name_columns(cells).values(), "images"], rows, title=caption)
-    return Table(heads, rows, title=caption, records=records, for_paper=displayed)
+    return Table([*options, *headings.values(), "images"], rows, title=caption, records=records)
 
 
 def add_sweep_columns(
@@ -121,7 +119,9 @@ def build_sweep_section(cells: Sequence[CellScores]) -> Section:
     template = Path(__file__).with_name("section.html")
     html = render_template(
         template,
-        table=build_sweep_table(cells).for_paper,
+        headings=[*_list_options(cells), *_name_columns(cells).values(), "images"],
+        rows=build_sweep_table(cells).rows,
+        has_best=any(_find_best_cells(cells, title) for title in _build_column_headings(cells)),
         # The methods by cells have already shown these values.
         is_repeated=all(x.display_name for cell in cells for x in cell.scores.values()),
         charts=_draw_charts(cells),
