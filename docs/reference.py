@@ -321,7 +321,7 @@ INDEX_TEMPLATE = """# Reference
 {handwritten}
 ## Settings and columns
 
-These pages list every setting with its default, and every column of the results. `???` marks a
+These pages list the settings with their defaults, and the columns of the results. `???` marks a
 value that you have to give. `--help-all` after a job prints the settings of the presets that you
 have chosen. `make reference` generates the pages from `conf/`, the jobs and `docs/columns.yaml`.
 
