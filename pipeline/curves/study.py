@@ -31,7 +31,6 @@ from .analysis.aggregate import (
 )
 from .analysis.comparison_groups import GroupLabels
 from .analysis.curve_sums import AUC_NAMES
-from .analysis.edits import format_edits
 from .analysis.metric_grid import GridCell
 from .analysis.paper_tables import PUBLISHED_COLUMNS
 from .analysis.summaries import OBJECTIVE_SPECIFIC_COLUMNS, GroupSummary, Summary
@@ -39,6 +38,7 @@ from .evaluation import Evaluation
 from .report.assumptions import format_statement, state_table
 from .report.cells import format_sweep
 from .report.column_titles import build_column_titles
+from .report.edits import format_edits
 from .report.image_figure import build_tracker_samples
 from .report.interactions import (
     build_interaction_charts,
@@ -148,7 +148,8 @@ def _collect_texts(views: ResultViews) -> dict[str, str]:
     aggregate = views.aggregate
     texts = {"answer": format_headline(aggregate)}
     texts |= {f"verdict/{verdict.context}": verdict.text for verdict in aggregate.verdicts}
-    texts |= {"edits": format_edits(aggregate.edits), "maskings/leads": " ".join(views.leads)}
+    texts["edits"] = format_edits(aggregate.edits, views.metric_tables.values())
+    texts["maskings/leads"] = " ".join(views.leads)
     texts |= describe_pair_summaries(aggregate)
     texts["curves/estimates"] = describe_estimates(
         [curve for group in aggregate.groups for curve in list_main_curves(group)]

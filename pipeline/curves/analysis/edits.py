@@ -12,11 +12,9 @@ from ...analysis.statistics.pooled_ratios import linearise_ratios
 from ...attribution.metrics.direction import get_direction_sign
 from ...core.storage import RunDir
 from ...core.storage.versions import VersionRecord
-from ...core.system.counts import format_count
 from .comparison_groups import ScoredRows
-from .curve_sums import AUC_NAMES, DEFAULT_MEASURE
+from .curve_sums import DEFAULT_MEASURE
 
-HEADING = "Difference from the previous version"
 _ROW_COLUMNS = ["shard", "key", "objective"]
 _READ_COLUMNS = [*_ROW_COLUMNS, "content", "value", "counts", DEFAULT_MEASURE]
 
@@ -101,26 +99,6 @@ def compare_with_previous_versions(scored_rows: ScoredRows, confidence: float) -
             )
         )
     return results
-
-
-def describe_edits(edits: list[Edit]) -> list[str]:
-    """Return a line for each difference. A value that both objectives share appears once."""
-    objectives_by_text: dict[tuple[str, str, str], list[str]] = {}
-    for edit in sorted(edits, key=lambda edit: edit["objective"] != "insertion"):
-        interval = f" [{edit['low']:+.3f}, {edit['high']:+.3f}]" if np.isfinite(edit["low"]) else ""
-        images = format_count(edit["n"], "images")
-        text = f"{edit['difference']:+.3f}{interval} on {images}: {edit['outcome']}"
-        measure = AUC_NAMES.get(edit["measure"]) or edit["measure"]
-        objectives_by_text.setdefault((edit["title"], measure, text), []).append(edit["objective"])
-    return [
-        f"{title}, {f'{objectives[0]} ' if len(objectives) == 1 else ''}{measure}: {text}"
-        for (title, measure, text), objectives in objectives_by_text.items()
-    ]
-
-
-def format_edits(edits: list[Edit]) -> str:
-    """Format the differences as a paragraph for the terminal, which is empty without an edit."""
-    return "\n  ".join([HEADING, *describe_edits(edits)]) if edits else ""
 
 
 def _keep_scored_rows(rows: pa.Table) -> pa.Table:

@@ -5,7 +5,7 @@ from pathlib import Path
 from ...analysis.report import figures, paper
 from ...analysis.report.content import describe_estimates
 from ...analysis.report.templates import render_template
-from ..analysis import edits
+from . import edits
 from .mean_curves import build_metric_charts
 from .table_columns import TableColumns
 from .views import ResultViews
@@ -25,7 +25,7 @@ def render_notebook_html(views: ResultViews) -> str:
     html = render_template(
         Path(__file__).with_suffix(".html"),
         edits_heading=edits.HEADING,
-        edit_lines=edits.describe_edits(aggregate.edits),
+        edit_lines=edits.describe_edits(aggregate.edits, views.metric_tables.values()),
         views=views,
         estimates_note=describe_estimates(curves),
         charts=charts,

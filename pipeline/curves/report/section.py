@@ -21,11 +21,11 @@ from ...analysis.report.templates import render_template
 from ...attribution.methods.base import MethodTraits
 from ...core.storage import RunDir
 from ...studies.base import AggregationOptions
-from ..analysis import edits
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.best_method import BestMethod
 from ..analysis.sufficiency import Sufficiency
 from ..analysis.summaries import GroupSummary
+from . import edits
 from .assumptions import InputPicture, draw_input, state_table
 from .details import build_details, describe_added_passes, name_methods
 from .gallery_tiles import OrderGallery, build_tiles
@@ -167,7 +167,7 @@ def _render_html(
         accuracies=_format_accuracies(aggregate.groups),
         passes_note=describe_added_passes(aggregate.styles, [summary for _, summary in cells]),
         edits_heading=edits.HEADING,
-        edit_lines=edits.describe_edits(aggregate.edits),
+        edit_lines=edits.describe_edits(aggregate.edits, views.metric_tables.values()),
         metric_charts=metric_charts,
         estimates_note=describe_estimates([x for metric in metric_charts for x in metric.curves]),
         picture_lines=picture_lines,

@@ -85,12 +85,7 @@ class TableColumns:
 
     def __init__(self, aggregate: CurvesAggregate, tables: Iterable[MetricTable]):
         self._aggregate = aggregate
-        self._columns = [
-            TableColumn(table, index)
-            for table in tables
-            for index, column in enumerate(table.grid.columns)
-            if column.cells
-        ]
+        self._columns = list_columns(tables)
         # The one column of a metric without curves stands for both objectives.
         self._by_labels = {
             column.content.labels._replace(objective=column.content.objective or ""): column
@@ -138,6 +133,16 @@ class TableColumns:
             else:
                 metrics.append([column])
         return metrics
+
+
+def list_columns(tables: Iterable[MetricTable]) -> list[TableColumn]:
+    """Return the columns that have results."""
+    return [
+        TableColumn(table, index)
+        for table in tables
+        for index, column in enumerate(table.grid.columns)
+        if column.cells
+    ]
 
 
 def name_metric(columns: Sequence[TableColumn]) -> str:

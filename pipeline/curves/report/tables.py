@@ -22,12 +22,12 @@ from ..analysis.comparison_groups import GroupLabels
 from ..analysis.comparisons import Row
 from ..analysis.curve_readout import AREA_BUDGETS_PERCENT, SMALL_AREA_PERCENT
 from ..analysis.curve_sums import AUC_NAMES, DEFAULT_MEASURE, HIGHEST_COLUMNS, REMOVAL_COLUMNS
-from ..analysis.edits import format_edits
 from ..analysis.magnitudes import build_magnitudes_note, describe_magnitudes, mark_magnitudes
 from ..analysis.metric_grid import GridCell
 from ..analysis.summaries import Summary
 from .cells import format_sweep, name_measure
 from .details import describe_added_passes
+from .edits import format_edits
 from .metric_table import ARROWS, PARTIAL_MEANS_NOTE, MetricTable
 from .table_columns import TableColumn, TableColumns, name_metric
 from .views import ResultViews
@@ -97,7 +97,7 @@ def format_terminal_text(views: ResultViews, tables: Mapping[str, Table]) -> str
     if note := list_marked_measures(aggregate, (group.summary for group in aggregate.groups)):
         paragraphs.append(note)
     if aggregate.edits:
-        paragraphs.append(format_edits(aggregate.edits))
+        paragraphs.append(format_edits(aggregate.edits, views.metric_tables.values()))
     if aggregate.verdicts:
         paragraphs.append("\n".join(verdict.text for verdict in aggregate.verdicts))
     paragraphs += views.leads

@@ -4,8 +4,8 @@ import sys
 
 from ...core.storage.selections import format_caveats
 from ..analysis.aggregate import TableAggregate
-from ..analysis.edits import format_edits
 from .cells import format_sweep, format_wide_table, has_one_ranking
+from .edits import format_edits
 from .metric_table import build_metric_tables, shows_main_table, suggest_controls
 from .views import ResultViews
 
@@ -20,7 +20,7 @@ def format_main_tables(aggregate: TableAggregate) -> str:
     tables = build_metric_tables(aggregate).values()
     paragraphs = [table.format_text() for table in tables if shows_main_table(table)]
     if has_one_ranking(aggregate):
-        paragraphs += [suggest_controls(tables), format_edits(aggregate.edits)]
+        paragraphs += [suggest_controls(tables), format_edits(aggregate.edits, tables)]
     return _join_paragraphs(paragraphs)
 
 
@@ -34,7 +34,10 @@ def format_main_result(views: ResultViews) -> str:
         paragraphs += [*format_sweep(shown), _format_findings(views)]
     else:
         paragraphs += format_sweep(views.sweeps.values())
-        paragraphs += [views.suggestion, format_edits(aggregate.edits)]
+        paragraphs += [
+            views.suggestion,
+            format_edits(aggregate.edits, views.metric_tables.values()),
+        ]
     paragraphs += map(format_wide_table, views.masking_tables.values())
     paragraphs += views.leads
     paragraphs += map(format_wide_table, views.pair_tables.values())

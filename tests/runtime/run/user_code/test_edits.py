@@ -137,6 +137,36 @@ def test_an_edit_replaces_only_its_rows_and_reports_the_difference(method, chang
     run_job_inline("verify", "out=run")
 
 
+@pytest.mark.thorough
+def test_the_differences_have_the_titles_of_the_tables_columns():
+    arguments = (*FUNCTION, "metrics=[regions,smdl_iclr,sparseness]")
+    before = evaluate(*arguments)
+    edit()
+    after = evaluate(*arguments)
+
+    def compute_difference(judge, objective):
+        return np.mean(
+            [
+                new["value"] - old["value"]
+                for old, new in zip(before, after, strict=True)
+                if (new["method"], new["objective"]) == ("ours", objective)
+                if new["judge"].startswith(judge)
+            ]
+        )
+
+    text = repr(load_comparison("run")).partition("previous version\n")[2].partition("\n\n")[0]
+    assert [line.split(" [")[0].split(" on ")[0].strip() for line in text.splitlines()] == [
+        f"ours, {title}: {compute_difference(judge, objective):+.3f}"
+        for title, judge, objective in (
+            ("insertion AUC, patches", "regions", "insertion"),
+            ("deletion AUC, patches", "regions", "deletion"),
+            ("insertion AUC, pixels", "pixel_steps", "insertion"),
+            ("deletion AUC, pixels", "pixel_steps", "deletion"),
+            ("sparseness, patches", "complexity", "insertion"),
+        )
+    ]
+
+
 @pytest.mark.parametrize("method", [FUNCTION, PLUGIN])
 def test_an_undone_edit_and_a_comment_cost_only_the_changed_images(method):
     before = evaluate(*method)
