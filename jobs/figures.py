@@ -50,7 +50,10 @@ class FiguresConfig:
 
 @entry_point("figures", FiguresConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Draw the requested quantities that the run has curves of, and print the path of each file."""
+    """Draw the requested quantities that the run has curves of, and print the path of each file.
+
+    Scripts read that list of paths, so the notes on the figures go to the standard error.
+    """
     from pixel_quorum.analysis.report import paper
     from pixel_quorum.analysis.report.content import describe_estimates
     from pixel_quorum.analysis.report.method_styles import MethodStyles
@@ -90,10 +93,10 @@ def main(settings: dict[str, Any]) -> None:
 
     save(paper.draw_paper_figures(curves, config.single, config.double, styles))
     if note := describe_estimates(curves):
-        print(note)
+        print(note, file=sys.stderr)
     try:
         if note := list_marked_curves(config, curves):
-            print(note)
+            print(note, file=sys.stderr)
         save(draw_grids(config, styles))
     except UsageError as error:  # Unlike the curves, the grids need the run's plugins.
         if config.keys:

@@ -178,6 +178,6 @@ def test_figures_compute_the_estimates_that_an_older_file_has_left_empty(tmp_pat
     points = points.set_column(points.column_names.index("mean"), "mean", empty)
     pq.write_table(points, tmp_path / "curves.parquet")
     run_job_inline("figures", f"out={tmp_path}", "formats=[svg]", "quantities=[probability]")
-    assert "coarser" in capsys.readouterr().out
+    assert "coarser" in capsys.readouterr().err
     figure = Path(tmp_path, "figures/insertion_probability_single.svg").read_text()
     assert "insertion (coarse estimate)" in figure

@@ -74,7 +74,9 @@ def test_commands_print_the_note(tmp_path, capsys, rival, is_marked):
         ("figures", "formats=[svg]", "quantities=[probability]"),
     ):
         assert run_job_inline(*command, f"out={run.out}") == 0
-        assert (SENTENCE in capsys.readouterr().out) == is_marked, command
+        printed = capsys.readouterr()
+        text = printed.err if command[0] == "figures" else printed.out
+        assert (SENTENCE in text) == is_marked, command
     for name in ("drift.md", "report/drift.html"):
         assert (SENTENCE in (tmp_path / name).read_text()) == is_marked
 
