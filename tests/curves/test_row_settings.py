@@ -83,8 +83,8 @@ def test_each_folder_of_masks_has_a_column_in_every_output(tmp_path, names, head
     assert len([name for name in summary.numbers if name.endswith("/mask_energy")]) == 4
     assert len([name for name in summary.texts if name.startswith("verdict/")]) == 2
     blocks = summary.tables["mask_energy"].for_paper
-    assert (blocks.bold_cells, blocks.ruled_rows) == ({(0, 2), (2, 2)}, [2])
-    assert blocks.heads[1] == "metric" and len({row[1] for row in blocks.rows}) == 2
+    assert (blocks.bold_cells, blocks.ruled_rows) == ({(0, 1), (2, 1)}, [2])
+    assert len({row[0].partition(": ")[2] for row in blocks.rows}) == 2
     first = min(summary.tables["paper"].rows)
     assert sorted(cell[:3] for cell in first[1:]) == ["0.1", "0.8"]
     run = summary.run
@@ -160,7 +160,7 @@ def test_every_caption_names_the_model_the_target_and_the_images(tmp_path, subse
             assert all(text in summary.texts[f"{name}/protocol"] for text in (target, images))
     assert stated == list(targets.values())
     assert re.search(
-        r"\na1 & [^&]*target=label", summary.tables["mask_energy"].to_all_formats()["tex"]
+        r"\na1: [^&]*target=label", summary.tables["mask_energy"].to_all_formats()["tex"]
     )
 
 
