@@ -322,8 +322,8 @@ INDEX_TEMPLATE = """# Reference
 ## Settings and columns
 
 These pages list the settings with their defaults, and the columns of the results. `???` marks a
-value that you have to give. `--help-all` after a job prints the settings of the presets that you
-have chosen. `make reference` generates the pages from `conf/`, the jobs and `docs/columns.yaml`.
+value that you have to give. Add `--help-all` to a command to print the settings of its chosen
+presets. `make reference` generates the pages from `conf/`, `jobs/` and `docs/columns.yaml`.
 
 | page | subject |
 |---|---|
