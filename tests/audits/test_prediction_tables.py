@@ -256,9 +256,10 @@ def test_the_descriptions_of_imagenet_match_its_ids():
     assert result.warnings == []
 
 
+@pytest.mark.parametrize("total", [1, 100])
 @pytest.mark.parametrize("placeholder", [0, -1])
-def test_the_row_of_a_failed_image_changes_no_other_row(placeholder):
-    p_NK = np.vstack([np.full(3, placeholder), P_NK[1:]])
+def test_the_row_of_a_failed_image_changes_no_other_row(placeholder, total):
+    p_NK = np.vstack([np.full(3, placeholder), total * P_NK[1:]])
     model, result = load({"path": PATHS} | name_columns("prob_{}", p_NK))
     assert {key for _, key in result.images} == set(KEYS[1:]) and model.output == "softmax"
     assert softmax(model.look_up("val", KEYS[1])[1].numpy()) == pytest.approx(P_NK[1], abs=1e-5)

@@ -160,10 +160,11 @@ def parse_scores(cells: Mapping[str, pa.Array], columns: Sequence[str]) -> Score
 
 
 def _blank_failures(values_NK: np.ndarray) -> np.ndarray:
-    """Replace placeholder rows among probabilities (all -1 or all 0) by NaN."""
+    """Replace placeholder rows among probabilities or percentages (all -1 or all 0) by NaN."""
     is_failed_N = (values_NK == FAILED_SCORE).all(1)
     is_empty_N = is_failed_N | ~values_NK.any(1)
-    if values_NK.shape[1] > 1 and has_unit_sums(values_NK[~is_empty_N]):
+    has_shares = any(has_unit_sums(values_NK[~is_empty_N] / total) for total in (1, 100))
+    if values_NK.shape[1] > 1 and has_shares:
         is_failed_N = is_empty_N
     elif not are_probabilities(values_NK[~is_failed_N]):
         return values_NK
