@@ -131,7 +131,7 @@ def test_the_output_names_the_next_command_and_no_internal_selection(tmp_path, c
     run_job_inline("reevaluate", *arguments, "gallery=0")
     checked = capsys.readouterr().out
     assert "context-0: When the object is hidden" in checked
-    key_lists = {Path(path).name for path in re.findall(r"dataset\.keys=([^\s,]+)", checked)}
+    key_lists = {Path(path).name for path in re.findall(r"dataset\.keys=([^\s,)]+)", checked)}
     assert key_lists == {"pinned.txt"}
 
 
