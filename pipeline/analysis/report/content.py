@@ -101,11 +101,11 @@ class CurveChart:
 
     @property
     def curves(self) -> list[MeanCurve]:
-        """The curves of all lines, subsets and quantities."""
+        """Every mean curve in the chart, for all methods, image subsets and plotted quantities."""
         return [curve for line in self.lines for curve in line.curves]
 
     def select_first_curves(self) -> Self:
-        """Keep what the report shows at first, for a figure that has no controls."""
+        """Keep the default curve of each visible method, for a static figure without menus."""
         first = min(self.curves, key=lambda curve: curve.quantity != self.quantity)
         lines = [
             ChartLine(line.name, [curve])

@@ -160,7 +160,7 @@ class MethodStyles:
         return unnamed if len(unnamed) == len(twins) - 1 else twins
 
     def _warn_of_shared_names(self, display_names: Mapping[str, Any]) -> None:
-        """Say what has become of the entries that repeat the name of another method."""
+        """Warn of each entry of `display_names` that repeats the name of another method."""
         for twins in _find_twins({x: self._find_wanted_name(x) for x in self.colours}):
             if entry := next((x for x in twins if display_names.get(x) is not None), None):
                 logger.warning(
@@ -213,7 +213,7 @@ def _describe_origin(settings: Mapping[str, Any]) -> str:
 
 
 def _reduce_to_reading(name: str) -> str:
-    """Return a text that is equal for names that read alike, such as "Grad-CAM" and "gradCam".
+    """Normalise a name, so that look-alikes such as "Grad-CAM" and "gradCam" become equal.
 
     A separator counts only between digits and at the end of a word, as in "v1_0" and "Ours-".
     """
@@ -225,7 +225,7 @@ def _reduce_to_reading(name: str) -> str:
 
 
 def _find_twins(names: Mapping[str, str]) -> list[list[str]]:
-    """Return each set of several methods whose names read alike."""
+    """Return the groups of methods whose display names a reader could confuse."""
     methods_by_reading: dict[str, list[str]] = {}
     for method, name in names.items():
         methods_by_reading.setdefault(_reduce_to_reading(name), []).append(method)

@@ -33,7 +33,7 @@ class CellIndex:
         return frozenset(cell for cell, own in self.fingerprints.items() if own & wanted)
 
     def name_part(self, fingerprints: Iterable[str]) -> str:
-        """Name the cells of some fingerprints, or return "" if these are all cells or none."""
+        """Name the sweep cells that hold the fingerprints, or return "" for all cells or none."""
         cells = self.find_cells(fingerprints)
         return self.name_cells(cells) if 0 < len(cells) < len(self.fingerprints) else ""
 

@@ -114,7 +114,7 @@ class Ranking:
 
 @dataclass(frozen=True, kw_only=True)
 class MetricRankings:
-    """The methods by cells under one metric.
+    """The ranking of the methods in each cell of a sweep, under one metric.
 
     Attributes:
         metric: The metric's name, which is that of the first cell if the sweep varies the metric.
@@ -356,7 +356,7 @@ def _restrict(scored_rows: ScoredRows, fingerprints: frozenset[str]) -> ScoredRo
 
 
 def _keep_groups(scored_rows: ScoredRows, kept: Sequence[int]) -> ScoredRows:
-    """Keep some groups. All other rows get the group -1."""
+    """Keep the rows of the given groups, and mark all other rows with the group index -1."""
     new_groups = np.full(len(scored_rows.keys) + 1, -1, np.int16)  # The last entry serves -1.
     new_groups[list(kept)] = range(len(kept))
     return replace(

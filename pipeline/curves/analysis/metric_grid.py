@@ -111,7 +111,7 @@ class GridColumn:
 
     @property
     def record_name(self) -> str:
-        """Its key in the records of a grid."""
+        """The column's name in the CSV file of the main table."""
         return self.heading + (f" over {self.over}" if self.over else "")
 
     @property

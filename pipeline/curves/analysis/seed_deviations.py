@@ -126,7 +126,7 @@ def _average_common_images(place: SeedDeviation, value_SI: np.ndarray) -> SeedDe
 
 
 def _vary_samples(reader: _ValueReader, entries: Sequence[_Entry]) -> Iterator[SeedDeviation]:
-    """Average each method over each sample that a sweep over `dataset.seed` has drawn.
+    """Yield each method's deviation between the image samples of a `dataset.seed` sweep.
 
     The rows do not record their sample, so only the samples of the last command are known.
     """
@@ -160,7 +160,7 @@ def _vary_samples(reader: _ValueReader, entries: Sequence[_Entry]) -> Iterator[S
 def _vary_other_seeds(
     reader: _ValueReader, entries: Sequence[_Entry], grids: Sequence[MetricGrid], index: CellIndex
 ) -> Iterator[SeedDeviation]:
-    """Compare the cells that differ only in the seed of a metric, a masking or the like."""
+    """Yield the deviations between sweep cells that differ only in a seed, such as a metric's."""
     families: dict[tuple[object, ...], dict[str, _Entry]] = {}
     for place, cell in entries:
         column = grids[place.grid].columns[place.column]
@@ -181,7 +181,7 @@ def _vary_other_seeds(
 
 
 def _split_off_seeds(options: CellOptions) -> Mapping[str, CellOptions]:
-    """Return the other options for each seed that belongs to neither a method nor the data set."""
+    """Map each swept seed, except a method's or the data set's, to the cell's other settings."""
     return {
         name.lstrip("+"): tuple(option for option in options if option[0] != name)
         for name, _ in options

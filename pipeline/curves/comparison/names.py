@@ -27,7 +27,7 @@ METRIC_LABELS = ("judge", "curve_masking", "players", "objective")
 
 @dataclass(frozen=True)
 class DriftNames:
-    """The names for people. `titles` is indexed by the values of `METRIC_LABELS`."""
+    """The display names of the methods and metrics in the report that compares two runs."""
 
     styles: MethodStyles = field(default_factory=MethodStyles)
     titles: Mapping[tuple[str | None, ...], str] = field(default_factory=dict)

@@ -16,7 +16,7 @@ HASH_LENGTH = 8
 
 
 class _Line(NamedTuple):
-    """The cells that name a row of a table, its objective, and the cells of its values."""
+    """One table row: its label texts, its objective and its formatted numbers."""
 
     names: tuple[str, ...]
     objective: str
@@ -90,7 +90,7 @@ def _build_order_table(
 
 
 def _merge_objectives(lines: Sequence[_Line], method_column: int) -> list[list[str]]:
-    """Show equal lines of both objectives once. Of different lines, say which order each has."""
+    """Merge a method's insertion and deletion rows if they are equal, or else label both."""
     values_by_names: dict[tuple[str, ...], dict[tuple[str, ...], str]] = {}
     for line in lines:
         values_by_names.setdefault(line.names, {}).setdefault(line.values, line.objective)

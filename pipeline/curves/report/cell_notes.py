@@ -71,7 +71,7 @@ def _locate(index: CellIndex, results: Iterable[GridCell]) -> Cells:
 
 
 def _list_caveats(cell: GridCell, *, is_control: bool) -> list[str]:
-    """Put into words what a main table shows by marks."""
+    """Return a sentence for each warning that the main table shows only as a mark, such as †."""
     sentences = []
     if cell.is_weak and cell.n and not is_control:
         sentences.append(

@@ -51,7 +51,7 @@ class SweepView(NamedTuple):
 
 
 def number_stems(stem: str, items: Iterable[_Item]) -> dict[str, _Item]:
-    """Give some tables their file stems, such as `results` and `results_2`."""
+    """Return numbered file names without extensions, such as `results` and `results_2`."""
     return {stem if i == 1 else f"{stem}_{i}": item for i, item in enumerate(items, start=1)}
 
 

@@ -86,7 +86,7 @@ def is_estimate(column: GridColumn) -> bool:
 
 
 def name_unit(column: GridColumn) -> str | None:
-    """Name what a metric orders or scores, such as "imputed patches", if its title must say so."""
+    """Return what a metric scores, such as "pixels" or "imputed patches", for its column title."""
     unit = "pixels" if column.stored_metric.has_class(PixelSteps) else column.over
     if not column.stored_metric.ranks_pixels:
         return unit

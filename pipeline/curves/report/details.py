@@ -18,7 +18,7 @@ AUC_HEADINGS = {"auc_probability": "AUC of the probability", "auc_top1": "top-1 
 
 
 class SetupDetails(NamedTuple):
-    """The tables that belong to one main table. The tables of one column have its title."""
+    """The tables that the report's section "Details" shows for one main table."""
 
     setup: str
     comparisons: list[Table]
@@ -28,7 +28,7 @@ class SetupDetails(NamedTuple):
 
 
 def build_details(aggregate: CurvesAggregate, columns: TableColumns) -> list[SetupDetails]:
-    """Return the paired comparisons, the further statistics, the controls and the costs."""
+    """Build the report's section "Details": paired tests, curve statistics, controls and times."""
     verdicts = {verdict.labels: verdict for verdict in aggregate.verdicts if not verdict.conflict}
     details = []
     for _, grouped in groupby(columns, key=lambda column: id(column.table)):
@@ -72,7 +72,7 @@ def name_methods(verdict: BestMethod, column: TableColumn) -> BestMethod:
 
 
 def _build_statistics(column: TableColumn) -> Table:
-    """List what else the curves of a column give, without the column's own means."""
+    """Tabulate the further statistics of a column's curves, such as the top-1 AUC."""
     cells = [cell for _, _, cell in column.rows]
     aucs = [
         name

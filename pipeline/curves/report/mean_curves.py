@@ -39,7 +39,7 @@ class MetricCharts(NamedTuple):
 
     @property
     def curves(self) -> list[MeanCurve]:
-        """The curves of all lines, subsets and quantities."""
+        """Every mean curve in the charts of this metric."""
         return [curve for chart in self.charts for curve in chart.curves]
 
 
@@ -69,7 +69,7 @@ def build_metric_charts(aggregate: CurvesAggregate, columns: TableColumns) -> li
 def _build_chart(
     column: TableColumn, objective: str, groups: dict[tuple[str, str], GroupSummary]
 ) -> CurveChart:
-    """Like the table, the chart begins by showing only the best of its controls."""
+    """Build the chart of one column, in which all controls but the best start hidden."""
     grid = column.table.grid
     shown = [*grid.listed_methods, grid.find_best_control(column.index)]
     lines = []

@@ -291,7 +291,7 @@ class MetricTable:
                 yield "To score the stored orders again, repeat the command that computed them."
 
     def name_method(self, method: GridMethod) -> str:
-        """Return the name of a method's row."""
+        """Return the display name of a method, as the table's first column shows it."""
         return self.aggregate.styles.format_title(self.grid.shorten_title(method))
 
 
@@ -304,7 +304,7 @@ def build_metric_tables(aggregate: TableAggregate) -> dict[str, MetricTable]:
 
 
 def shows_main_table(table: MetricTable) -> bool:
-    """Check whether the main result shows a table, for which no overview of cells stands in."""
+    """Check whether the terminal prints this table, instead of a sweep's overview of cells."""
     aggregate = table.aggregate
     return has_one_ranking(aggregate) or not aggregate.cell_index.find_cells(
         table.grid.fingerprints

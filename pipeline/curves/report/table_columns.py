@@ -34,7 +34,7 @@ class TableColumn:
 
     @property
     def setup(self) -> str:
-        """What tells the table from the other tables of the run, if there are any."""
+        """The label of the column's table, such as its sweep cell. A single table has none."""
         return self.table.label
 
     @property
@@ -64,7 +64,7 @@ class TableColumn:
 
     @cached_property
     def names(self) -> dict[str, str]:
-        """The name of each method by its fingerprint, which is that of a pool's first seed."""
+        """The display name of each method by fingerprint. Pooled seeds use their first seed's."""
         return {cell.summary["fingerprint"]: name for name, _, cell in self.rows}
 
     def name_method(self, title: str) -> str:
@@ -76,7 +76,7 @@ class TableColumn:
         return self.table.aggregate.styles.format_title(shorten_title(title, labels))
 
     def add_setup(self, text: str) -> str:
-        """Add to a text which table it belongs to, if the run has several."""
+        """Append the label of the column's table to a text, if the run has several tables."""
         return f"{text} ({self.setup})" if self.setup else text
 
 

@@ -36,7 +36,7 @@ _BuildTable = Callable[[CurvesAggregate, Sequence[Summary]], Table | None]
 
 
 class _Line(NamedTuple):
-    """A method's cells under one metric, by objective, which is None without curves."""
+    """One table row: a method's results under one metric, by objective (None without curves)."""
 
     method: str
     metric: str
@@ -178,7 +178,7 @@ def build_measure_table(
 
 
 def _build_paper_layout(views: ResultViews, all_columns: TableColumns, measure: str) -> Table:
-    """Show the cells of the main tables that have one measure, with a block for each metric."""
+    """Build the Markdown and LaTeX table of one measure, with a block of rows for each metric."""
     aggregate = views.aggregate
     metrics = [
         own
@@ -219,7 +219,7 @@ def _build_paper_layout(views: ResultViews, all_columns: TableColumns, measure: 
 
 
 def _collect_lines(aggregate: CurvesAggregate, metric: Sequence[TableColumn]) -> list[_Line]:
-    """Return the methods of one metric, the best method first."""
+    """Return one table row for each method under a metric, sorted from best to worst."""
     title = metric[0].add_setup(name_metric(metric))
     lines: dict[str, _Line] = {}
     for column in metric:

@@ -145,7 +145,7 @@ def find_setting_kind(key: str, schema: type, settings: Mapping[str, Any]) -> Se
 
 
 def _is_single_value(annotation: Any) -> bool:
-    """Check whether a setting of this type is a text or a number, and so has no settings."""
+    """Check whether a type annotation is a scalar, such as `str`, which has no nested settings."""
     is_union = get_origin(annotation) in (Union, UnionType)
     members = get_args(annotation) if is_union else (annotation,)
     return all(member in (str, int, float, bool, type(None)) for member in members)
