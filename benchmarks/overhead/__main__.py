@@ -2,11 +2,12 @@
 
     python -m benchmarks.overhead imagenette/images runs/overhead --images 8
 
-The jobs are the default `run`, the README's command, the README's call of `compare_methods`, and
-`explain`. Each starts as a new process with an empty run directory, and computes with one thread.
-The total covers all its processes. A sampling profiler splits it into parts, of which the model's
-is all forward and backward passes. Use `--ray` only on an idle machine, because Ray's services take
-CPU time for as long as the job lasts. This program needs Linux.
+The jobs are the default `run`, which is the README's command, the guide's table for a paper, the
+README's call of `compare_methods`, and `explain`. Each starts as a new process with an empty run
+directory, and computes with one thread. The total covers all its processes. A sampling profiler
+splits it into parts, of which the model's is all forward and backward passes. Use `--ray` only on
+an idle machine, because Ray's services take CPU time for as long as the job lasts. This program
+needs Linux.
 """
 
 import argparse
@@ -19,11 +20,11 @@ from pathlib import Path
 from benchmarks.overhead.calls import MODEL
 from benchmarks.support.commands import ROOT, measure_command
 
-README_SETTINGS = (
+PAPER_SETTINGS = (
     *("players.grid=4", "curve_points=4", "metrics=[recommended]"),
     "methods=[moxi_fast,moxi_robust,smdl_fast,gradcam,fullgrad,controls]",
 )
-JOBS = ("default", "readme", "compare_methods", "explain")
+JOBS = ("default", "paper", "compare_methods", "explain")
 PARTS = {
     "profiler": r"sitecustomize\.py",
     "imports": r"importlib\._bootstrap",
@@ -39,7 +40,7 @@ def list_arguments(job: str, photos: Path, out: Path, uses_ray: bool) -> list[st
     settings = [f"cluster.actors={int(uses_ray)}", "cluster.threads=1"]
     if job in ("compare_methods", "explain"):
         return ["benchmarks.overhead.calls", job, str(photos), str(out), *settings]
-    settings += README_SETTINGS if job == "readme" else ()
+    settings += PAPER_SETTINGS if job == "paper" else ()
     return ["pixel_quorum", "run", str(photos), f"model={MODEL}", f"out={out}", *settings]
 
 

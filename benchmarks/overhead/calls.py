@@ -18,11 +18,5 @@ if __name__ == "__main__":
     if job == "explain":
         print(pixel_quorum.explain(MODEL, photos))
     else:
-        pixel_quorum.compare_methods(
-            MODEL,
-            photos,
-            methods=[ours, "gradcam", "controls"],
-            metrics=["recommended"],
-            settings=["players.grid=4", "curve_points=4", *settings],
-            out=out,
-        )
+        methods = [ours, "gradcam", "random_0"]
+        pixel_quorum.compare_methods(MODEL, photos, methods=methods, settings=settings, out=out)
