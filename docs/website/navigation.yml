@@ -24,7 +24,6 @@ subtrees:
   - caption: Notebooks
     entries:
       - file: docs/explain.ipynb
-      - file: docs/fig3.ipynb
       - file: docs/audit-and-repair.ipynb
   - caption: Reference
     entries:

@@ -8,7 +8,6 @@ import ast
 import functools
 import importlib
 import itertools
-import json
 import os
 import re
 import shlex
@@ -16,8 +15,6 @@ import tomllib
 from importlib.util import find_spec
 from pathlib import Path
 
-import matplotlib
-import numpy as np
 import pytest
 import yaml
 
@@ -48,28 +45,25 @@ def build_page_params(pages: list[Path]) -> list:
 
 @pytest.fixture(scope="module")
 def project(tmp_path_factory):
-    """A folder with a run in runs/mine and runs/methods."""
+    """A folder with a run in runs/mine."""
     folder = tmp_path_factory.mktemp("documented")
-    for name in ("mine", "methods"):
-        parts = [
-            (
-                [
-                    make_curve_row(
-                        key, f"{method}1", method, seed=i, objective=objective, label=i % 2
-                    )
-                    for i, key in enumerate("abcd")
-                    for objective in ("insertion", "deletion")
-                ]
-                + [
-                    make_curve_row(
-                        "e", f"{method}1", method, status="failed", error="cut off", order=None
-                    )
-                ],
-                make_provenance(f"{method}1", method),
-            )
-            for method in ("moxi_insertion", "gradcam")
-        ]
-        write_parts(folder / "runs" / name, *parts)
+    parts = [
+        (
+            [
+                make_curve_row(key, f"{method}1", method, seed=i, objective=objective, label=i % 2)
+                for i, key in enumerate("abcd")
+                for objective in ("insertion", "deletion")
+            ]
+            + [
+                make_curve_row(
+                    "e", f"{method}1", method, status="failed", error="cut off", order=None
+                )
+            ],
+            make_provenance(f"{method}1", method),
+        )
+        for method in ("moxi_insertion", "gradcam")
+    ]
+    write_parts(folder / "runs" / "mine", *parts)
     return folder
 
 
@@ -96,22 +90,6 @@ def test_documented_queries_return_the_expected_results(project, monkeypatch):
         {"gradcam": "gradcam1"},
         {"moxi_insertion": "moxi_insertion1"},
     )
-
-
-def test_fig3_notebook_plots_the_stored_curves(project, monkeypatch):
-    monkeypatch.chdir(project)
-    matplotlib.use("agg")
-    namespace: dict = {}
-    notebook = json.loads((DOCS / "fig3.ipynb").read_text())
-    for cell in notebook["cells"]:
-        if cell["cell_type"] == "code":
-            exec("".join(cell["source"]), namespace)
-    lines = {line.get_label(): line for line in namespace["panels"][0].get_lines()}
-    assert set(lines) == {"moxi_insertion", "gradcam"}
-    accuracy = lines["gradcam"].get_ydata()
-    assert accuracy[0] == 0 and accuracy[-1] == 1  # top1 of every synthetic row: 0 0 1 1 1
-    assert np.interp(0.5, namespace["grid"], accuracy) == 1
-    assert namespace["bands"]["deletion", "gradcam"][1] == pytest.approx(accuracy)
 
 
 @pytest.mark.parametrize(
