@@ -73,6 +73,24 @@ def test_the_default_scores_one_search_twice_and_ranks_by_the_imputed_curves(sea
     assert "moxi_fast" in comparison.aucs["title"].to_pylist()
 
 
+def test_show_names_the_imputed_curves_as_the_table_does(monkeypatch):
+    paper.run("methods=[saliency]", DEFAULT_METRICS, "dataset.limit=1", "dataset.seed=null")
+    titles = []
+
+    def record_titles(figure, *_):
+        titles.extend(" ".join(axes.get_title("left").split()) for axes in figure.axes)
+        return [("png", b"")]
+
+    monkeypatch.setattr("pixel_quorum.analysis.report.paper.render_figure_files", record_titles)
+    assert run_job_inline("show", "out=run", "key=0") == 0
+    expected = [
+        f"{row['objective']} AUC, imputed patches: {row['value']:.3f}"
+        for row in read_rows(curve_masking="linear_imputation")
+    ]
+    assert len(expected) == 2 and all(any(x in title for title in titles) for x in expected)
+    assert "auc_probability" not in "".join(titles)
+
+
 def build_segmenter():
     return nn.Conv2d(3, 3, 1)
 

@@ -7,18 +7,11 @@ from typing import Self
 import pyarrow as pa
 
 from ...analysis.report.method_styles import MethodStyles
-from ...attribution.metrics.direction import ESTIMATE_PREFIX
 from ...core.storage.parts import find_distinct_rows
 from ...studies.base.titles import GroupKey
-from ..analysis.comparison_groups import GroupLabels
-from ..analysis.metric_grid import GridCell, GridColumn
-from ..analysis.row_settings import (
-    RowSettings,
-    collect_metric_names,
-    mark_whole_curves,
-    read_row_settings,
-)
-from ..report.column_titles import build_column_titles
+from ..analysis.metric_grid import GridColumn
+from ..analysis.row_settings import collect_metric_names, mark_whole_curves, read_row_settings
+from ..report.column_titles import build_column_titles, describe_as_column
 from .matching import MatchedRows
 
 METRIC_LABELS = ("judge", "curve_masking", "players", "objective")
@@ -52,7 +45,7 @@ class DriftNames:
         is_sampled = {(x["fingerprint"], x["objective"]): True for x in groups if x["lacks_auc"]}
         settings = mark_whole_curves(settings, is_sampled)
         columns = {
-            _identify_metric(group): _build_column(group, settings[group["fingerprint"]])
+            _identify_metric(group): describe_as_column(group, settings[group["fingerprint"]])
             for group in sorted(groups, key=lambda group: group["measure"] is not None)
         }
         shown = {_identify_column(column): column for column in columns.values()}
@@ -79,21 +72,3 @@ def _identify_metric(row: GroupKey) -> tuple[str | None, ...]:
 
 def _identify_column(column: GridColumn) -> tuple[str | None, ...]:
     return column.labels.judge, column.labels.curve_masking, column.over, column.objective
-
-
-def _build_column(group: GroupKey, settings: RowSettings) -> GridColumn:
-    """Describe a group of the drift as a column of a table of methods by metrics."""
-    metric, measure = settings.metric, str(group["measure"] or "").removeprefix(ESTIMATE_PREFIX)
-    players = "patches" if str(group["players"]).startswith("grid") else "regions"
-    # A plugin need not declare that it has no curve.
-    is_plain_value = group["lacks_auc"] and not metric.own_class and not metric.curve_points
-    return GridColumn(
-        metric=metric.name or measure,
-        heading="",
-        objective=group["objective"] if metric.has_curve and not is_plain_value else None,
-        over=players if metric.is_over_players else None,
-        measure=measure,
-        labels=GroupLabels.from_row(group),
-        settings=settings,
-        cells={frozenset([group["fingerprint"]]): GridCell()},
-    )

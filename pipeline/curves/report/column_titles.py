@@ -8,12 +8,15 @@ from typing import NamedTuple
 
 import yaml
 
+from ...attribution.metrics.direction import ESTIMATE_PREFIX
 from ...attribution.metrics.function import FunctionMetric
 from ...attribution.metrics.pixel_steps import PixelSteps
 from ...core.storage.provenance import ComponentSettings
 from ...runtime.config.yaml_files import CONF_DIR, fill_in_defaults, read_text
-from ..analysis.metric_grid import GridColumn, number_twins
-from ..analysis.row_settings import StoredMetric
+from ...studies.base.titles import GroupKey
+from ..analysis.comparison_groups import GroupLabels
+from ..analysis.metric_grid import GridCell, GridColumn, number_twins
+from ..analysis.row_settings import RowSettings, StoredMetric
 
 TITLE_COMMENT = re.compile("^# Column title: (.*)", re.MULTILINE)
 CURVE_MEASURE = re.compile("(auc|mean)_(probability|log_odds|logit|top1|accuracy|output)(.*)")
@@ -60,6 +63,24 @@ def build_column_titles(columns: Sequence[GridColumn]) -> list[str]:
     for describe in (_describe_fill, _describe_preset, _describe_settings):
         titles = _add_differences(titles, list(map(describe, columns)))
     return number_twins(titles)
+
+
+def describe_as_column(group: GroupKey, settings: RowSettings) -> GridColumn:
+    """Describe rows outside a table as its column. `group` has their labels and `lacks_auc`."""
+    metric, measure = settings.metric, str(group["measure"] or "").removeprefix(ESTIMATE_PREFIX)
+    players = "patches" if str(group["players"]).startswith("grid") else "regions"
+    # A plugin need not declare that it has no curve.
+    is_plain_value = group["lacks_auc"] and not metric.own_class and not metric.curve_points
+    return GridColumn(
+        metric=metric.name or measure,
+        heading="",
+        objective=group["objective"] if metric.has_curve and not is_plain_value else None,
+        over=players if metric.is_over_players else None,
+        measure=measure,
+        labels=GroupLabels.from_row(group),
+        settings=settings,
+        cells={frozenset([group["fingerprint"]]): GridCell()},
+    )
 
 
 def find_title(name: str, metric: StoredMetric) -> str:

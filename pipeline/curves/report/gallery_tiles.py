@@ -17,9 +17,10 @@ from ...attribution.methods.pairs.details import PairDetails
 from ...core.storage import RunDir
 from ...core.storage.provenance import keep_distinct_settings
 from ...errors import UsageError
-from ..analysis.row_settings import StoredMetric, read_row_settings
+from ..analysis.row_settings import RowSettings, mark_whole_curves, read_row_settings
 from ..rows import get_method_order
 from ..stored_gains import find_gaining_players
+from .column_titles import build_column_titles, describe_as_column
 from .pair_links import describe_pairs, draw_links, iter_pair_rows
 
 CURVE_ENCODERS = {
@@ -49,7 +50,7 @@ SearchFields = dict[str, str | BestRegion | None]
 
 
 class OrderGallery(Gallery):
-    """Gives each row its `StoredMetric` as "metric", without which an order cannot be drawn.
+    """Gives each row its `RowSettings` as "settings", and their `StoredMetric` as "metric".
 
     The `order` of these rows is the method's own, and `curve_order` is that of the curve.
 
@@ -66,20 +67,20 @@ class OrderGallery(Gallery):
         super().__init__(run, names, plugins)
         self._name_column = name_column
         self._all_settings = keep_distinct_settings(run.read_stored_settings())
-        self._metrics: dict[str, StoredMetric] = {}
+        self._settings: dict[str, RowSettings] = {}
 
     def add_display_columns(self, row: GalleryRow) -> GalleryRow:
         """Add the names, the metric and the method's own order to a copy of a row."""
         fingerprint = row["fingerprint"]
-        if fingerprint not in self._metrics:
-            settings = read_row_settings(
+        if fingerprint not in self._settings:
+            self._settings |= read_row_settings(
                 self._all_settings, {fingerprint: row["judge"]}, self._plugins
             )
-            self._metrics[fingerprint] = settings[fingerprint].metric
+        settings = self._settings[fingerprint]
         column = self._name_column(fingerprint, row["objective"])
         named_row = super().add_display_columns(row) | {"order": get_method_order(row)}
         named_row["curve_order"] = row["order"]
-        return named_row | {"metric": self._metrics[fingerprint], "column": column}
+        return named_row | {"settings": settings, "metric": settings.metric, "column": column}
 
 
 def build_tiles(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[Mapping[str, Any]]:
@@ -207,7 +208,8 @@ def format_caption(row: GalleryRow) -> str:
             return f"the class never becomes the prediction ({hidden})"
         return f"{details['phase_b']} regions of phase B support the class ({hidden})"
     if not curve_follows_order(row):
-        return f"{'value' if row.get('column') else row['measure']} {row['value']:.3f}"
+        name = "value" if row["column"] else f"{_name_value(row)}:"
+        return f"{name} {row['value']:.3f}"
     if row["auc_probability"] is None:  # The model has a scalar output.
         return f"output {row['log_odds'][0]:.3g} to {row['log_odds'][-1]:.3g}"
     auc = f"AUC {row['auc_probability']:.3f}"
@@ -215,6 +217,15 @@ def format_caption(row: GalleryRow) -> str:
         return f"never flips, {auc}"
     percent = 100 * row["fraction"][row["flip"]]
     return f"flips at {row['flip']} of {row['n_players']} ({percent:.0f}%), {auc}"
+
+
+def _name_value(row: GalleryRow) -> str:
+    """Return the title that a table would give to the column of a row."""
+    fingerprint = row["fingerprint"]
+    is_sampled = {(fingerprint, row["objective"]): row.get("stride") is not None}
+    settings = mark_whole_curves({fingerprint: row["settings"]}, is_sampled)[fingerprint]
+    column = describe_as_column(row | {"lacks_auc": row["auc_probability"] is None}, settings)
+    return build_column_titles([column])[0]
 
 
 def _encode_row(row: GalleryRow, reader: RunImageReader) -> dict[str, Any]:

@@ -34,8 +34,8 @@ TITLE_LINE_LENGTH = 42
 CAPTION_LINE_LENGTH = 140
 PANELS_CAPTION = (
     "The bright regions are those that an order inserts or deletes until the prediction changes, "
-    "the first brightest. If it never changes, a search is drawn by its gains, and another order "
-    "whole. Patches are numbered row by row from 0."
+    "the first brightest. A panel that names no such step shows the gains of a search, or else "
+    "the whole order. Patches are numbered row by row from 0."
 )
 
 TRACKED_COLUMNS = (
@@ -229,6 +229,7 @@ def _draw_panels(
             if panel is None:
                 continue
             axes.imshow(panel["picture_HWC"])
+            axes.set_anchor("N")  # The layout leaves too little room above a centred picture.
             title = styles.format_title(panel["title"]) if "row" in panel else panel["title"]
             lines = wrap(title, TITLE_LINE_LENGTH) + wrap(panel["caption"], TITLE_LINE_LENGTH)
             axes.set_title(figures.escape_math("\n".join(lines)), fontsize=7, loc="left")
