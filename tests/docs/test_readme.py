@@ -32,14 +32,14 @@ def test_the_command_and_the_script_do_what_the_readme_says(
     with skip_without_hub():
         assert run_job_inline(*command) == 0
 
-    shown, written = map(read_first_table, (README, Path("runs/paper/tables/results.md")))
+    shown, written = map(read_first_table, (README, Path("runs/first/tables/results.md")))
     assert {row[0] for row in shown} == {row[0] for row in written}
     assert [heading[-1] for heading in shown[0]] == [heading[-1] for heading in written[0]]
     for name in re.findall(r"\(`((?:tables|report|results)/[\w.]*)`\)", README.read_text()):
-        assert Path("runs/paper", name).exists()
+        assert Path("runs/first", name).exists()
 
     def read_durations():
-        rows = pq.read_table("runs/paper/results").to_pylist()
+        rows = pq.read_table("runs/first/results").to_pylist()
         return {(x["method"], x["key"], x["measure"], x["objective"]): x["seconds"] for x in rows}
 
     before = read_durations()
@@ -49,5 +49,5 @@ def test_the_command_and_the_script_do_what_the_readme_says(
     after = read_durations()
     assert before.items() < after.items()
     assert {method for method, *_ in after.keys() - before.keys()} == {"ours"}
-    assert pq.read_table("runs/paper/results").num_rows == len(after)
+    assert pq.read_table("runs/first/results").num_rows == len(after)
     assert re.search(r"^ours +\(?\d", capsys.readouterr().out, re.MULTILINE)
