@@ -381,7 +381,7 @@ def _measure_seconds(coroutine: EngineCoroutine[Row]) -> EngineCoroutine[tuple[R
             except Exception as error:  # The coroutine may be able to do without this request.
                 request = coroutine.throw(error)
             else:
-                seconds += reply.seconds
+                seconds += reply.seconds if reply else 0.0  # A wait for donors has no reply.
                 request = coroutine.send(reply)
     except StopIteration as stop:
         return stop.value, seconds

@@ -67,6 +67,18 @@ def test_explicit_probability_share_disables_the_log_odds_rule_and_paired_fill(t
     assert (row["masking"], row["paired_masking"], row["second_masking"]) == ("zero", None, "black")
 
 
+def test_the_search_under_donors_finds_the_patches_of_the_class(tmp_path):
+    for number in range(4):
+        save_image(tmp_path / f"{number}.png", {GREEN: [number]})
+    save_image(tmp_path / "red.png", {RED: RED_PATCHES})
+    work = build_work(tmp_path, "masking=donors", "evidence.controls=0")
+    (ref,) = (ref for ref in work.data.index() if ref.key == "red")
+    task = work.compute_rows(work.prepare_image(ref, [], {}), work.expected_rows, {})
+    ((row,),) = Engine(work.model).run([task], in_flight=1)
+    assert row["status"] == "ok", row["error"]
+    assert row["masking"] == "donors" and set(row["evidence"]) <= set(RED_PATCHES)
+
+
 def test_evidence_must_hold_under_the_less_favourable_fill(tmp_path):
     """Each black patch raises the logit of GREY by 0.1, so three patches fail under black."""
     row = compute_row(tmp_path, {RED: RED_PATCHES}, "+model.kwargs.darkness=-0.1")
