@@ -19,9 +19,10 @@ MAX_ROUNDS = 4
 """Each round times both precisions. The first is slow, because it chooses the kernels."""
 MAX_TIMING_S = 5.0
 """No further round begins after this time, except for the second round of a GPU."""
-MAX_MEAN_CHANGE = 0.02
-"""A model drifts if its probability changes by more on average. Changes of both signs mostly cancel
-in an AUC, so that mean AUCs move far less. For a scalar output, it is a fraction of the range."""
+MAX_MEAN_CHANGE = 0.012
+"""A model drifts if its probability changes by more on average. For a scalar output, it is a
+fraction of the range. In bf16, ResNets and ViTs measure 0.002 to 0.008, and their mean AUCs move
+far less. MobileNetV3-Small measures 0.018 or more, and an image's AUC can then change by 0.1."""
 FORMAT_NAMES = {torch.bfloat16: "bf16", torch.float16: "fp16"}
 
 

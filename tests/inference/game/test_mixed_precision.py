@@ -14,7 +14,7 @@ from pixel_quorum.core.storage import RunDir
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.game.pass_sample import PassSample
-from pixel_quorum.inference.game.precision_trial import check_mixed_precision
+from pixel_quorum.inference.game.precision_trial import PrecisionTrial, check_mixed_precision
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.inference.players import View
 from pixel_quorum.inference.players.patch_grid import PatchGrid
@@ -181,6 +181,16 @@ def test_a_model_that_needs_fp32_is_refused_before_any_row(
     with pytest.raises(UsageError, match=message):
         plain_curves.compare(network, data, tmp_path / "run", MIXED, transform=TRANSFORM)
     assert not RunDir(str(tmp_path / "run"), CURVES).list_parts()
+
+
+@pytest.mark.parametrize(
+    ("mean_change", "largest_change", "drifts"),
+    [(0.0081, 0.083, False), (0.018, 0.22, True)],
+    ids=["ResNet-50", "MobileNetV3-Small"],
+)
+def test_the_limit_separates_the_changes_of_real_models(mean_change, largest_change, drifts):
+    trial = PrecisionTrial("bf16", 128, mean_change, largest_change)
+    assert ("drifts" in trial.describe_problem()) == drifts
 
 
 def test_a_network_without_a_last_linear_layer_and_an_audit_are_refused(demo_shards, tmp_path):
