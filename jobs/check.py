@@ -100,6 +100,8 @@ def main(settings: dict[str, Any]) -> None:
     if refusal:
         raise refusal
     raise_if_run_stops(settings, model, data, result)
+    if not report.warnings:
+        print("\nThere are no warnings.")
 
 
 if __name__ == "__main__":

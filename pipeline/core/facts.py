@@ -25,7 +25,7 @@ EXPLAINED_OUTPUTS: dict[str, str] = {
     "features": "the network's features, for no class",
     "several": "a score of several terms",
     "nothing": "nothing, as a control",
-    "unknown": "an undeclared output",
+    "unknown": "the output that its own code chooses",
 }
 """The phrase for each output that a method can explain."""
 

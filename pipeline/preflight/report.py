@@ -22,4 +22,4 @@ class CheckReport:
         width = max(map(len, self.facts))
         facts = "\n".join(f"{topic.ljust(width)}  {fact}" for topic, fact in self.facts.items())
         warnings = "\n".join(f"warning: {warning}" for warning in self.warnings)
-        return "\n\n".join([facts, *self.tables, warnings or "There are no warnings."])
+        return "\n\n".join(filter(None, [facts, *self.tables, warnings]))

@@ -58,7 +58,7 @@ def run_checks(model, shard, images=4, masking=None, **arguments):
 @pytest.mark.thorough
 def test_correctly_configured_model_gets_no_warning(resnet18, shard):
     report = run_checks(resnet18, shard, images=8)
-    assert report.warnings == [] and "no warnings" in report.format_text()
+    assert report.warnings == [] and "warning" not in report.format_text()
     assert report.facts["images"] == "8, 8 of them labelled"
     assert report.facts["classes"] == "1000; labels from 282 to 985"
     assert report.facts["features"] == "512 features, followed by a linear classifier"
