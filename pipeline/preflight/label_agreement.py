@@ -78,7 +78,8 @@ class Alternative:
         is_promising: Whether more images may show a large gain.
         explains_spare_outputs: Whether it shows which of the model's classes the dataset lacks.
             Nothing supports the configured order then, so less evidence is needed.
-        is_shift: Whether all labels are off by one number, which no reader of a table would notice.
+        misnames_outputs: Whether the labels are shifted or ImageNet's outputs have the dataset's
+            names. No reader of a table would notice that.
         may_be_weakness: Whether a weak or biased model could show the same gain.
     """
 
@@ -91,14 +92,14 @@ class Alternative:
     is_far_better: bool
     is_promising: bool
     explains_spare_outputs: bool = False
-    is_shift: bool = False
+    misnames_outputs: bool = False
     may_be_weakness: bool
 
     @property
     def is_conclusive(self) -> bool:
         """Whether a command should stop."""
         needed = E_VALUE_TO_STOP if self.variant is None else E_VALUE_OF_VARIANT
-        is_proven = self.e_value >= needed or self.explains_spare_outputs or self.is_shift
+        is_proven = self.e_value >= needed or self.explains_spare_outputs or self.misnames_outputs
         return self.is_far_better and is_proven and not self.may_be_weakness
 
     def describe(self) -> str:
@@ -298,7 +299,7 @@ def _compare_imagenet_order(sample: ClassifiedSample, orders: ClassOrders) -> Al
         e_value=compute_sign_e_value(gain_N),
         is_far_better=True,
         is_promising=False,
-        explains_spare_outputs=True,
+        misnames_outputs=True,
         may_be_weakness=False,
     )
 

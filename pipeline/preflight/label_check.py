@@ -71,13 +71,15 @@ def check_before_run(settings: Mapping[str, Any], model: Model, data: Shards) ->
     """Say how the labels are matched and how well they fit, and print and return the warnings.
 
     Raises:
-        UsageError: If another preprocessing is far better, if the labels are shifted, or if the run
-            needs labels that do not fit. A run that continues stored rows may have been allowed to
-            go on before.
+        UsageError: If another preprocessing is far better, if the outputs are misnamed, or if the
+            run needs labels that do not fit. A run that continues stored rows may have been allowed
+            to go on before.
     """
     result = check_labels(settings, model, data)
     raise_if_run_stops(settings, model, data, result)
-    print_match(result)
+    if "labels" in (facts := result.report.facts):
+        accuracy = f" The accuracy is {facts['accuracy']}." if "accuracy" in facts else ""
+        print(f"labels: {facts['labels']}{accuracy}", flush=True)
     warnings = [*result.model_warnings, *result.report.warnings]
     for warning in warnings:
         print(f"warning: {warning}", flush=True)
@@ -94,14 +96,6 @@ def raise_if_run_stops(
     # An audit is a gate, so what an earlier command was allowed to do does not carry over.
     if result.stops and (_is_audit(settings) or not _was_overruled(settings["out"], model, data)):
         raise result.build_error()
-
-
-def print_match(result: LabelCheck) -> None:
-    """Print one line on how the labels were matched and on the accuracy, if there are labels."""
-    facts = result.report.facts
-    if "labels" in facts:
-        accuracy = f" The accuracy is {facts['accuracy']}." if "accuracy" in facts else ""
-        print(f"labels: {facts['labels']}{accuracy}", flush=True)
 
 
 def needs_labels(settings: Mapping[str, Any]) -> bool:
@@ -155,7 +149,7 @@ def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> Lab
     # The verdict of an audit says that a model is poor.
     if not (misfit or is_conclusive or is_untrained or _is_audit(settings)):
         misfit = _describe_misfit(sample)
-    if is_conclusive and alternative and (alternative.variant is not None or alternative.is_shift):
+    if is_conclusive and alternative and (alternative.variant or alternative.misnames_outputs):
         stops = may_stop  # The predictions are wrong too, or their names are.
     else:
         stops = may_stop and bool(is_conclusive or misfit) and needs_labels(settings)

@@ -64,7 +64,7 @@ def find_shift(sample: ClassifiedSample) -> tuple[Alternative | None, bool]:
         e_value=compute_sign_e_value(is_correct_N.astype(int) - was_correct_N),
         is_far_better=True,
         is_promising=False,
-        is_shift=True,
+        misnames_outputs=True,
         may_be_weakness=False,
     )
     return alternative, may_have_gaps

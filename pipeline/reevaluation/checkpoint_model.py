@@ -23,7 +23,7 @@ from ..models.own_preprocessing import has_default_crop
 from ..models.recorded_options import RecordedOptions, format_options
 from ..models.weight_files.remote_files import fetch_checkpoint, localise_model_files
 from ..models.weight_files.weights import split_source
-from ..preflight.label_check import check_labels, print_match
+from ..preflight.label_check import check_labels
 from ..studies.base.work import load_configured_model
 from ..studies.base.work.class_matching import (
     INHERITED_NAMES_KEY,
@@ -128,7 +128,6 @@ def _check_against_labels(
     degraded checkpoint, which must be judged as a regression.
     """
     result = check_labels(settings, model, build_dataset(settings))
-    print_match(result)
     warnings, better = result.report.warnings, result.alternative
     if better is not None and better.variant is None:
         warnings = [f"{better.describe()} {OTHER_CLASSES_ADVICE}"]

@@ -130,6 +130,20 @@ def test_every_command_that_explains_labels_stops_on_a_wrong_class_order(job):
         run_job_inline(job, *COMMAND, *job_settings, "target=label")
 
 
+def test_an_unnamed_imagenet_model_stops_a_run_that_needs_no_labels():
+    data = save_photos(["n02102040", "n02979186"], count=4)
+    colours = np.full((1000, 3), -255)
+    colours[[217, 482]] = COLOURS[:2]
+    model = build_model(colours)
+    result = check(model, data, target="prediction")
+    assert result.stops and "dataset.class_names=imagenet" in str(result.build_error())
+    result = check(model, replace(data, class_names="imagenet"), target="prediction")
+    assert not result.stops and result.report.facts["accuracy"].startswith("1.000")
+    assert re.search(
+        r": [^,]+ is output 217, [^,]+ is output 482\.$", result.report.facts["labels"]
+    )
+
+
 @pytest.mark.thorough
 def test_an_overruled_run_continues_and_is_corrected_later(capsys):
     save_photos(count=5)

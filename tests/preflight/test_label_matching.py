@@ -278,7 +278,7 @@ def test_a_subset_with_a_gap_is_not_taken_for_a_shift(tmp_path):
 def test_a_model_that_overrates_all_grades_is_not_taken_for_a_shift(tmp_path):
     labels = np.arange(4).repeat(8)
     result = check_numbers(tmp_path, build_network((1, 2, 3), 4), labels, labels.clip(max=2))
-    assert not (result.alternative and result.alternative.is_shift)
+    assert not (result.alternative and result.alternative.misnames_outputs)
 
 
 def test_a_shift_stops_a_run_that_explains_predictions(out, tmp_path):

@@ -334,9 +334,10 @@ class SampleComparison:
         shard = index.shard
         if causes["image"]:
             count = f"{causes['image']} of its {len(index)}"
-            if shard not in self.changed_shards:
+            is_same_file, is_decoded_alike = self.stamps.compare_images(index)
+            if shard not in self.changed_shards or (is_same_file and is_decoded_alike):
                 self.messages.append(f"{shard}: {count} images now have another class.")
-            elif self.stamps.is_same_file(index):
+            elif is_same_file:
                 self.messages.append(f"{shard}: {count} images are now decoded differently.")
             else:
                 self.messages.append(f"{shard} has changed: {count} samples have different bytes.")

@@ -126,10 +126,11 @@ class ShardStamps:
         shards = self._stamps.keys() & other._stamps.keys()
         return any(self._stamps[shard] != other._stamps[shard] for shard in shards)
 
-    def is_same_file(self, index: ShardIndex) -> bool:
-        """Check whether a shard's file is unchanged, regardless of how its images are decoded."""
-        recorded = str(self._stamps.get(index.shard, ""))
-        return recorded.partition(STAMP_SEPARATOR)[0] == index.stamp.partition(STAMP_SEPARATOR)[0]
+    def compare_images(self, index: ShardIndex) -> tuple[bool, bool]:
+        """Check whether a shard's file is unchanged, and whether its images are decoded alike."""
+        old_file, _, old = str(self._stamps.get(index.shard, "")).partition(STAMP_SEPARATOR)
+        new_file, _, new = index.stamp.partition(STAMP_SEPARATOR)
+        return old_file == new_file, old.partition(" ")[0] == new.partition(" ")[0]
 
     def _write(self, name: str, stamps: Mapping[str, str | int]) -> None:
         """Write stamps to a file of the run directory."""

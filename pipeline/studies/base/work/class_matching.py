@@ -96,10 +96,11 @@ def describe_match(data: Shards, model: Model, match: ClassMatch) -> str:
         return f"The output of each label is label{data.label_shift:+}, by dataset.class_outputs."
     if data.listed_outputs is not None and len(data.listed_outputs) != len(names):
         names = [f"the label {label}" for label in range(len(data.listed_outputs))]
+    own = set(data.list_annotated_classes((), len(names)) or range(len(names)))
     pairs = [
         f"{name.partition(',')[0]} is output {outputs[0]}"
         for label, name in enumerate(names)
-        if name.strip() and (outputs := match.get_outputs(label))
+        if label in own and name.strip() and (outputs := match.get_outputs(label))
     ]
     n_others = len(pairs) - MAX_LISTED_NAMES
     examples = ", ".join(pairs[:MAX_LISTED_NAMES]) + f" and {n_others:,} more" * (n_others > 0)
