@@ -58,6 +58,11 @@ def explain_unknown_setting(key: str, settings: Mapping[str, Any], plus: str = "
 
     `plus` is "+" if the user wrote the key with that prefix.
     """
+    if key == "submit.schedule":
+        return UsageError(
+            f"{plus}{key}: Only submit=cronjob, for Kubernetes, has a schedule. Elsewhere, put the "
+            "submit command into your crontab, as in docs/clusters.md#on-a-schedule."
+        )
     prefix = ""
     node = settings
     names = key.split(".")

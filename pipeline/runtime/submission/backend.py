@@ -152,8 +152,8 @@ class Backend(Protocol):
         """Raise an error if the job cannot run on this backend, and log any harmless notes."""
         ...
 
-    def start(self, job: Job, id: str) -> None:
-        """Submit the job under an unused ID, without waiting for it."""
+    def start(self, job: Job, id: str) -> str | None:
+        """Submit the job under an unused ID, and return the cluster's own name for it, if any."""
         ...
 
     def get_state(self, id: str) -> State | None:

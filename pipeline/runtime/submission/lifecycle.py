@@ -168,7 +168,8 @@ def format_state(id: str, state: State) -> str:
     """Describe a submission in one line, such as `<id>: failed, exit status 1: <message>`."""
     code = "" if state.code is None else f", exit status {state.code}"
     message = f": {state.message}" if state.message else ""
-    return f"{id}: {state.phase}{code}{message}"
+    has_verdict = state.phase == "failed" and state.code in (3, 4)
+    return f"{id}: {'finished with a verdict' if has_verdict else state.phase}{code}{message}"
 
 
 def _should_resubmit(job: Job, state: State, *, again: bool) -> bool:
@@ -195,14 +196,14 @@ def _start_job(backend: Backend, job: Job, id: str, log: Log) -> None:
     """
     backend.check(job, log)
     try:
-        backend.start(job, id)
+        name = backend.start(job, id)
     except RunError:
         # Another process may have submitted it at the same time, or only the response was lost.
         if backend.recurring or backend.get_state(id) is None:
             raise
         log(f"{id}: already submitted")
     else:
-        log(f"{id}: submitted")
+        log(f"{id}: submitted as {name}" if name else f"{id}: submitted")
 
 
 def _show_new_output(

@@ -151,9 +151,10 @@ class Slurm(Component, Backend):
                 "'submit.options=[--exclusive]'."
             ) from None
         if output:
-            log(output)
+            # The number is that of the trial. The job itself gets another one.
+            log(re.sub(r"Job \d+ to start", "The job is expected to start", output))
 
-    def start(self, job: Job, id: str) -> None:
+    def start(self, job: Job, id: str) -> str:
         """Submit a single job, or the missing tasks of an array and its last job.
 
         Raises:
@@ -183,11 +184,12 @@ class Slurm(Component, Backend):
                     f"--dependency=afterok:{':'.join(awaited)}",
                     "--kill-on-invalid-dep=yes",
                 ]
-            submit_script(folder, options)
+            submitted.append(submit_script(folder, options))
         except RunError:
             cancel_jobs(submitted)
             shutil.rmtree(folder.path)
             raise
+        return " and ".join(f"Slurm job {split_job_number(number)[0]}" for number in submitted)
 
     def get_state(self, id: str) -> State | None:
         """Return the state of a job together with its tasks, or None if there is no such job."""

@@ -86,6 +86,15 @@ def submit(scheduler) -> str:
     return lifecycle.submit_job(scheduler, JOB, "x", again=False, log=print)
 
 
+def test_only_the_number_of_the_real_job_is_printed(scheduler, monkeypatch, capsys):
+    FakeController(monkeypatch, sbatch=["sbatch: Job 6 to start at noon", "7;gpu"])
+    submit(scheduler)
+    assert capsys.readouterr().out.splitlines() == [
+        "sbatch: The job is expected to start at noon",
+        "x: submitted as Slurm job 7",
+    ]
+
+
 def test_exit_file_is_ignored_while_the_job_is_still_queued(scheduler, tmp_path, monkeypatch):
     queue = ["RUNNING None", "COMPLETING None", "PENDING BeginTime", "RUNNING None", "FAILED None"]
     FakeController(monkeypatch, sbatch=["7;gpu"], squeue=list(queue))

@@ -379,6 +379,8 @@ def test_waiting_for_a_failed_job_shows_its_last_lines_and_status():
     state = lifecycle.wait_for_job(backend, "x", follow=False, poll_s=0.1, log=messages.append)
     assert state.exit_status == 137
     assert messages[0] == "  10" and messages[-1] == "x: failed, exit status -9: killed"
+    regression = State(phase="failed", code=3)
+    assert lifecycle.format_state("x", regression) == "x: finished with a verdict, exit status 3"
     with pytest.raises(RunError, match="y: The submission has been deleted"):
         lifecycle.wait_for_job(backend, "y", follow=True, poll_s=0.1, log=messages.append)
 
