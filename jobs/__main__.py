@@ -53,8 +53,9 @@ def main() -> None:
         del sys.argv[1]
         _run_job(name)
     else:
-        choices = ", ".join(get_close_matches(name, jobs, 3, 0.5) or jobs)
-        print(f"error: {name!r} is not a job. Use one of {choices}.", file=sys.stderr)
+        similar = " or ".join(get_close_matches(name, jobs, 3, 0.5))
+        advice = f"Did you mean {similar}?" if similar else f"Use one of {', '.join(jobs)}."
+        print(f"error: {name!r} is not a job. {advice}", file=sys.stderr)
         sys.exit(2)
 
 

@@ -3,6 +3,7 @@
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 
 from ..core.system.counts import format_count, join_words
 from .accuracy import ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, METRIC
@@ -65,14 +66,17 @@ def describe_changed_orders(
     changed = [x for x in verdicts if x.is_only_change and x.mean > MIN_REPORTED_CHANGE]
     for verdict in sorted(changed, key=lambda verdict: -verdict.mean):
         shares.setdefault(verdict.method, f"{verdict.mean:.0%} for {format_method(verdict.method)}")
-    text = "The ranking of regions has changed, which alone is no regression. Top ones replaced:"
+    text = (
+        "The ranking of regions has changed, which alone is no regression. The share of the top "
+        "regions that were replaced is"
+    )
     return [f"{text} {_name_first(list(shares.values()))}."] if shares else []
 
 
-def format_value(value: float) -> str:
-    """Format a metric's value with three decimals, unless its scale needs another notation."""
-    is_usual = 1e-3 <= abs(value) < 1e4 or abs(value) < 1e-12
-    return f"{value:z.3f}" if is_usual else f"{value:.2g}"
+def format_value(value: float, verdict: QuantityVerdict) -> str:
+    """Format a quantity's value with three decimals, unless its scale needs another notation."""
+    scale = max(abs(x or 0) for x in (value, verdict.before, verdict.now))
+    return f"{value:z.3f}" if 1e-3 <= scale < 1e4 or scale < 1e-12 else f"{value:.2g}"
 
 
 def _describe_kind(group: Sequence[QuantityVerdict], format_method: FormatMethod) -> str:
@@ -84,7 +88,8 @@ def _describe_kind(group: Sequence[QuantityVerdict], format_method: FormatMethod
     else:
         subject = SUBJECT_FORMATS.get(worst.kind, f"{worst.kind}: {{}}").format(name)
     is_share = worst.kind in (ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, "flips", "moved")
-    spell = "{:.1%}".format if is_share or worst.is_only_change else format_value
+    is_percentage = is_share or worst.is_only_change
+    spell = "{:.1%}".format if is_percentage else partial(format_value, verdict=worst)
     if not worst.n:
         change = "was not measured"
     elif worst.before is None or worst.now is None:

@@ -126,7 +126,8 @@ def _build_cell(verdict: QuantityVerdict) -> _Cell:
     if not verdict.n:
         return _Cell("-", verdict.word)
     if verdict.before is not None and verdict.now is not None:
-        return _Cell(f"{format_value(verdict.before)} → {format_value(verdict.now)}", verdict.word)
+        values = (format_value(value, verdict) for value in (verdict.before, verdict.now))
+        return _Cell(" → ".join(values), verdict.word)
     if verdict.kind == "moved":
         return _Cell(f"{verdict.mean:z.1%}", verdict.word)
     if not verdict.is_only_change:

@@ -17,7 +17,7 @@ from pixel_quorum.studies.base import AggregationOptions
 from tests.support.commands import run_job_inline
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
-SENTENCE = "sharpening or flattening it can win it"
+SENTENCE = "sharpening or flattening it can"
 CLASSES = {"search": "fast.Fast", "cam": "gradcam.GradCam", "control": "random.Random"}
 TABLE = {
     "title": "Toys",
@@ -55,7 +55,7 @@ def test_tables_and_charts_have_the_note_and_keep_their_columns(tmp_path, rival,
         assert "‡" not in files.pop("csv")
         assert [SENTENCE in text for text in files.values()] == [is_marked] * 3, name
     assert ("unseen ↑‡" in summary.tables["maskings"].heads) == is_marked
-    assert ("‡ Deletion. " in summary.tables["toys"].note) == is_marked
+    assert ("them: Deletion." in summary.tables["toys"].note) == is_marked
     assert ("curves/magnitudes" in summary.texts) == is_marked
     html = str(summary.build_section(0).html)
     charts = summary.build_section(0).charts
@@ -112,6 +112,7 @@ def test_regression_check_marks_the_metrics_of_heatmaps_and_the_share_in_boxes(t
     )
     html = str(build_verdict_section(result, []).html)
     assert "<th>auc of cam‡" in html and "<th>auc of search‡" not in html
+    assert "‡ These results" in html and "‡" not in result.to_text()
     for text in (result.to_text(), result.to_markdown(), html):
-        assert "‡ moved of search; auc of cam. " in text and SENTENCE in text
+        assert "them: moved of search; auc of cam. " in text and SENTENCE in text
         assert "the magnitudes of search are" in text

@@ -111,7 +111,7 @@ def test_the_finding_equals_a_plain_computation_and_names_what_it_leaves_out(tmp
 def test_three_failed_searches_neither_make_nor_move_the_finding(tmp_path):
     ties = summarize(tmp_path / "a", make_part([(4, 4)] * 37 + [(2, 49)] * 3))
     gains = summarize(tmp_path / "b", make_part([(4, 6)] * 37 + [(49, 2)] * 3))
-    assert "needs more images on which the two orders differ" in unwrap(ties.terminal_text)
+    assert "differ on too few images to estimate" in unwrap(ties.terminal_text)
     assert "saves 2.0 [2.0, 2.0]" in unwrap(gains.terminal_text)
     assert "Three images" not in unwrap(ties.terminal_text + gains.terminal_text)
 
@@ -119,7 +119,7 @@ def test_three_failed_searches_neither_make_nor_move_the_finding(tmp_path):
 @pytest.mark.parametrize(
     ("pairs", "phrase"),
     [
-        ([(2, 9), (3, 20), (2, 7)], "A finding needs more images on which"),
+        ([(2, 9), (3, 20), (2, 7)], "differ on too few images to estimate"),
         ([(2, 4 + 2 * i) for i in range(10)], "Three images can change this by a fifth"),
         ([(1, 1)] * 9, "No image can have an interaction."),
         ([(None, None)] * 9, "Orders from an earlier release lack the comparison"),

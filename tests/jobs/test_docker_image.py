@@ -87,7 +87,7 @@ def run_entrypoint(*command: str, **env: str) -> subprocess.CompletedProcess:
         ("", 0, "Main commands"),
         ("--help", 0, "Main commands"),
         ("--version", 0, "pixel-quorum 0."),
-        ("quikstart", 2, "Use one of quickstart"),
+        ("quikstart", 2, "Did you mean quickstart"),
         ("echo hello", 0, "hello"),
     ],
 )

@@ -42,7 +42,7 @@ def test_the_first_argument_starts_its_job(run_command, monkeypatch, name):
 def test_an_unknown_job_is_a_usage_error(run_command, capsys):
     with pytest.raises(SystemExit, match="2"):
         run_command("verfy")
-    assert "'verfy' is not a job. Use one of verify" in capsys.readouterr().err
+    assert "'verfy' is not a job. Did you mean verify" in capsys.readouterr().err
 
 
 @pytest.mark.xfail(sys.version_info >= (3, 14), reason="Hydra 1.3's parser fails on Python 3.14.")

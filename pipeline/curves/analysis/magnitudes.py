@@ -21,25 +21,25 @@ def describe_magnitudes(styles: MethodStyles, summaries: Iterable[Summary]) -> s
     marked = [summary for summary in summaries if summary.get("reads_magnitudes")]
     if not marked:
         return ""
-    text = (
+    return (
         f"{MAGNITUDES_MARK} marks a column that reads a heatmap's magnitudes, so that sharpening "
-        "or flattening it can win it."
+        f"or flattening it can win it.{_describe_searches(styles, marked)}"
     )
-    searches = dict.fromkeys(
-        styles.format_title(summary["method"])
-        for summary in marked
-        if summary["has_drawn_magnitudes"]
+
+
+def _describe_searches(styles: MethodStyles, marked: Iterable[Summary]) -> str:
+    """Return a sentence, with a leading space, on the searches among these summaries, if any."""
+    titles = (styles.format_title(x["method"]) for x in marked if x["has_drawn_magnitudes"])
+    if not (searches := list(dict.fromkeys(titles))):
+        return ""
+    return (
+        " A search finds only an order, so the magnitudes of "
+        f"{join_words(searches)} are Pixel Quorum's drawing."
     )
-    if searches:
-        text += (
-            " A search finds only an order, so the magnitudes of "
-            f"{join_words(list(searches))} are Pixel Quorum's drawing."
-        )
-    return text
 
 
 def build_magnitudes_note(styles: MethodStyles, columns: Iterable[tuple[str, Summary]]) -> str:
-    """List and explain the marked columns of an output whose headings cannot carry the mark.
+    """Name the columns that read magnitudes, for an output whose headings cannot carry the mark.
 
     `columns` pairs each summary with the name of its column. The note is empty without a mark.
     """
@@ -47,8 +47,10 @@ def build_magnitudes_note(styles: MethodStyles, columns: Iterable[tuple[str, Sum
     if not marked:
         return ""
     names, summaries = zip(*marked, strict=True)
-    listed = "; ".join(dict.fromkeys(names))
-    return f"{MAGNITUDES_MARK} {listed}. {describe_magnitudes(styles, summaries)}"
+    return (
+        "These results read a heatmap's magnitudes, so sharpening or flattening it can change "
+        f"them: {'; '.join(dict.fromkeys(names))}.{_describe_searches(styles, summaries)}"
+    )
 
 
 def read_magnitudes_note(

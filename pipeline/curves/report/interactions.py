@@ -87,7 +87,7 @@ def describe_saving(summary: SavingSummary) -> str:
         f"the search's order, and {saving.one_by_one:g} if they are ranked one by one."
     ]
     if math.isnan(saving.difference.low):
-        sentences.append("A finding needs more images on which the two orders differ.")
+        sentences.append("The two orders differ on too few images to estimate a saving.")
     else:
         sentences.append(
             f"Image by image, the group saves {format_saving(saving)} {noun} (trimmed mean of "
@@ -140,7 +140,7 @@ def build_interaction_table(
     )
     notes = []
     if any(record["n"] and math.isnan(record["saving_low"]) for record in records):
-        notes.append("A saving without an interval has too few images for a finding.")
+        notes.append("A saving has no interval if there are too few images.")
     if any(sum(x.summary.overall.uncounted) for x in findings):
         notes.append(
             "An image is not counted if its first patch or its blank image decides, or if its "

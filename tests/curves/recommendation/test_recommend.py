@@ -177,7 +177,7 @@ def test_recommend_writes_advice_and_resumes_without_forward_passes(
     assert "use " in output and "left out: rollout: " in output
     assert "left out: moxi_insertion: The method has no order for deletion" in output
     for text in (output, (tmp_path / "recommendation.md").read_text()):
-        assert "‡ quality. " in text
+        assert "can change them: quality." in text
     table = (tmp_path / "recommendation.csv").read_text().splitlines()
     assert {line.split(",")[0] for line in table[1:]} == {"random_0", "gradcam", "moxi_fast"}
     rows = pq.read_table(tmp_path / "results").to_pylist()

@@ -86,6 +86,7 @@ def compose_settings(*overrides: str, command: Command = run.main) -> dict:
         ("methods=[gradcam,1]", "methods/1 does not exist"),
         ("model=resent", "Choose model from clip, dual_encoder"),
         ("cluster=5", "cluster/5 does not exist. Choose cluster from local, ray"),
+        ("submit.schedule=daily", "Only submit=cronjob, for Kubernetes, has a schedule"),
         ("modle=timm", "modle: There is no such setting. Use one of model"),
         ("players.grd=9", "players.grd: There is no such setting. Use one of grid"),
         ("engine.precison=fp32", "engine.precison: There is no such setting. Use one of precision"),
@@ -324,8 +325,8 @@ def test_the_console_script_lists_jobs_and_refuses_others(monkeypatch, capsys):
     monkeypatch.setattr(sys, "argv", ["pixel-quorum", "evalute"])
     with pytest.raises(SystemExit, match="2"):
         run_program()
-    assert (
-        capsys.readouterr().err == "error: 'evalute' is not a job. Use one of reevaluate, audit.\n"
+    assert capsys.readouterr().err == (
+        "error: 'evalute' is not a job. Did you mean reevaluate or audit?\n"
     )
 
 
