@@ -7,7 +7,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.docs.test_docs import read_code_blocks, read_commands
-from tests.support.commands import run_job_inline
+from tests.support.commands import DEFAULT_METRICS, run_job_inline
 from tests.support.hub import skip_without_hub
 from tests.support.processes import ROOT
 
@@ -30,7 +30,7 @@ def test_the_command_and_the_script_do_what_the_readme_says(
         Path("photos", name).write_bytes(content)
     (command,) = read_commands(README)
     with skip_without_hub():
-        assert run_job_inline(*command) == 0
+        assert run_job_inline(*command, DEFAULT_METRICS) == 0
 
     shown, written = map(read_first_table, (README, Path("runs/first/tables/results.md")))
     assert {row[0] for row in shown} == {row[0] for row in written}
@@ -40,7 +40,7 @@ def test_the_command_and_the_script_do_what_the_readme_says(
 
     def read_durations():
         rows = pq.read_table("runs/first/results").to_pylist()
-        return {(x["method"], x["key"], x["measure"], x["objective"]): x["seconds"] for x in rows}
+        return {(x["method"], x["key"], x["judge"], x["objective"]): x["seconds"] for x in rows}
 
     before = read_durations()
     capsys.readouterr()

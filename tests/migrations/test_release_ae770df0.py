@@ -22,6 +22,8 @@ from tests.support.processes import ROOT
 
 FIXTURES = ROOT / "tests" / "fixtures"
 AUDIT = ("pets", *pets.SETTINGS, "model.weights=first.pth", "findings.concepts=3", "out=run")
+EARLIER_EVIDENCE = "evidence.share=0.5"
+"""The changelog's step for an audit from before 0.1.0."""
 PLUGINS = "plugins=[tests]"
 FINDING_IDS = {"mark-0-91de", "context-0"}
 
@@ -77,7 +79,7 @@ def test_aggregating_again_gives_every_stored_number(stored_run):
 def test_the_same_audit_keeps_every_stored_row_and_finding(stored_run):
     """Only the census is repeated, because cues of two-class models now need fewer flips."""
     audit_files, findings_rows = read_files("run/audit"), read_findings_rows()
-    assert run_job_inline("audit", *AUDIT) == 0
+    assert run_job_inline("audit", *AUDIT, EARLIER_EVIDENCE) == 0
     assert read_files("run/audit") == audit_files
     assert read_findings_rows() == findings_rows
     assert read_summary("findings").keys() == FINDING_IDS
@@ -86,9 +88,10 @@ def test_the_same_audit_keeps_every_stored_row_and_finding(stored_run):
 @pytest.mark.slow
 def test_an_added_image_gets_a_row_with_the_stored_definition_of_evidence(stored_run):
     pets.save_pets(Path("pets"), [{"name": "dog"}], with_boxes=False, seed=1)
-    assert run_job_inline("audit", *AUDIT) == 0
+    assert run_job_inline("audit", *AUDIT, EARLIER_EVIDENCE) == 0
     (summary,) = read_summary("audit").values()
     assert (summary["n"], summary["share"]) == (65, 0.5)
+    assert pq.read_table("run/audit", columns=["key"]).num_rows == 65
 
 
 @pytest.mark.slow
