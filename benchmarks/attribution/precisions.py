@@ -63,11 +63,11 @@ def compute_aucs(out: Path, arguments: list[str]) -> Aucs:
             raise SystemExit(status)
     directory = RunDir(str(out), CURVES)
     settings = directory.index_stored_settings()
-    columns = ["fingerprint", "method", "objective", "shard", "key", "auc_probability"]
+    columns = ["fingerprint", "method", "objective", "shard", "key", "value"]
     aucs: Aucs = defaultdict(dict)
     for row in directory.read(columns).to_pylist():
         names = settings[row["fingerprint"]].metric_name, row["method"], row["objective"]
-        aucs[names][f"{row['shard']}/{row['key']}"] = row["auc_probability"]
+        aucs[names][f"{row['shard']}/{row['key']}"] = row["value"]
     return aucs
 
 
