@@ -96,8 +96,8 @@ def test_other_commands_read_the_directory_of_an_audit(finished_audit):
 
 
 def test_the_report_covers_only_the_settings_of_the_command(audit_arguments, tmp_path):
-    arguments = [*audit_arguments, f"out={tmp_path}", "findings.enabled=false", "dataset.limit=8"]
-    run_job("audit", *arguments)
+    arguments = [*audit_arguments, f"out={tmp_path}", "findings.enabled=false", "dataset.seed=null"]
+    run_job("audit", *arguments, "dataset.limit=8")
     output = run_job("audit", *arguments, "evidence.share=0.5", "dataset.limit=6").stdout
     assert "2 of 16 patches are enough" in output and "For 3 of 6 images" in output
     assert "3 of 16 patches are enough" not in output

@@ -51,7 +51,8 @@ def run_search(tmp_path, monkeypatch):
         }
         dataset |= {"name": "toy", "image": "png", "box_size": box_size}
         session = InProcessSession(build_model(grass=0))
-        return search_for_findings(tmp_path / "run", dataset, session, concepts=0, **options)
+        out = tmp_path / f"run-{box_size}"  # This session does not look for stale rows.
+        return search_for_findings(out, dataset, session, concepts=0, **options)
 
     return run
 

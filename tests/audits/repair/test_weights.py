@@ -104,7 +104,11 @@ def test_the_files_of_a_transformers_model_keep_their_form(form, tmp_path):
     loader = TransformersModel(name=str(folder), weights=weights, preprocessing=normalisation)
     save_changed(loader, tmp_path / "new", tolerance=0.02)
     old_sizes, new_sizes = (
-        {file.name: file.stat().st_size for file in path.iterdir() if file.name != "config.json"}
+        {
+            file.name: file.stat().st_size
+            for file in path.glob("[!.]*")
+            if file.name != "config.json"
+        }
         for path in (folder, tmp_path / "new")
     )
     assert new_sizes == old_sizes
