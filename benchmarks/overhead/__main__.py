@@ -2,7 +2,7 @@
 
     python -m benchmarks.overhead imagenette/images runs/overhead --images 8
 
-The jobs are the default `run`, which is the README's command, the guide's table for a paper, the
+The jobs are the default `run`, which is the README's command, the table of recommended metrics, the
 README's call of `compare_methods`, and `explain`. Each starts as a new process with an empty run
 directory, and computes with one thread. The total covers all its processes. A sampling profiler
 splits it into parts, of which the model's is all forward and backward passes. Use `--ray` only on
