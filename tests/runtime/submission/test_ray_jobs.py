@@ -153,7 +153,7 @@ def test_missing_gpus_are_an_error_unless_the_cluster_grows(build_backend):
 def test_docker_health_check_fails_only_for_an_unreachable_cluster(head, closed_address):
     (check,) = re.findall(r"HEALTHCHECK .*?CMD (.*?)\n\n", (ROOT / "Dockerfile").read_text(), re.S)
     check = check.replace("/tmp/ray", head.sessions).replace("\\\n", " ")
-    check = check.replace("/opt/pixel-quorum", str(head.folder))
+    check = check.replace("/opt/pixel-quorum", str(ROOT))
     process = head.run(check)
     assert process and process.returncode == 0, process.stderr
     assert head.run(check.replace(head.sessions, "/nowhere")).returncode == 0

@@ -28,7 +28,8 @@ def head(request, tmp_path_factory):
     install = ["install", "--no-deps", "--no-compile", f"--target={folder}/packages"]
     subprocess.run([sys.executable, "-m", "pip", *install, REQUIREMENTS[request.param]], check=True)
     head = Head(folder)
-    head.env |= {"PYTHONPATH": f"{folder}/packages", "RAY_AUTH_MODE": "token"}
+    # The model is a plugin in `tests`, which is not installed.
+    head.env |= {"PYTHONPATH": f"{folder}/packages:{ROOT}", "RAY_AUTH_MODE": "token"}
     head.env["RAY_AUTH_TOKEN"] = os.urandom(32).hex()
     try:
         assert f"{folder}/packages" in head.run("python -c 'import ray; print(ray)'").stdout
