@@ -15,6 +15,11 @@ STOP_TIMEOUT_S = 60.0
 """How long the tracker may take to accept the last update."""
 
 
+def has_hanging_watcher() -> bool:
+    """Return whether a watcher that did not stop in time is still inside its tracker."""
+    return any(isinstance(x, ProgressWatcher) and x.was_abandoned for x in threading.enumerate())
+
+
 class ProgressWatcher(threading.Thread):
     """A daemon thread that polls `progress.json`. Content from an earlier run is ignored.
 
@@ -33,6 +38,7 @@ class ProgressWatcher(threading.Thread):
         self._interval_s = interval_s
         self._stop_requested = threading.Event()
         self._last_content = self._read_file()
+        self.was_abandoned = False
 
     def run(self) -> None:
         """Poll until `stop` is called, and then once more to catch the final state."""
@@ -44,7 +50,8 @@ class ProgressWatcher(threading.Thread):
         """Ask the thread to finish, and return whether it ended within `STOP_TIMEOUT_S`."""
         self._stop_requested.set()
         self.join(STOP_TIMEOUT_S)
-        return not self.is_alive()
+        self.was_abandoned = self.is_alive()
+        return not self.was_abandoned
 
     def _poll(self) -> None:
         """Call `on_progress` if the file has new content."""

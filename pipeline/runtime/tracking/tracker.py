@@ -7,10 +7,11 @@ from typing import Any
 
 from ...core.storage import Storage
 from ...core.system.error_messages import format_one_line
-from ...errors import UsageError
+from ...errors import RunError, UsageError
 from .interface import Tracker
 from .options import TrackingOptions
 from .private import PrivateTracker, select_anonymous_settings
+from .progress import has_hanging_watcher
 
 logger = logging.getLogger(__name__)
 
@@ -60,6 +61,9 @@ def open_tracker(
 
     The mode must not be "disabled", and the caller must close the run.
     """
+    # If its service starts too late, as in a suspended job, W&B never releases its global lock.
+    if has_hanging_watcher():
+        raise RunError("The tracker still does not respond. Log them with pixel-quorum aggregate.")
     if options.mode == "tensorboard":
         from .tensorboard_run import TensorBoardRun as Run
     else:
