@@ -19,7 +19,7 @@ def test_the_hosts_compute_with_the_submitted_code(tmp_path, simulated_hosts):
     pets.save_pets(tmp_path / "pets", [{"name": "cat"}, {"name": "dog"}] * 4, with_boxes=False)
     torch.save(pets.network().state_dict(), tmp_path / "pets.pth")
     project.mkdir()
-    (project / "cells.py").write_text("import torch\nCELLS = torch.tensor([[1, 4, 2, 3]])")
+    (project / "cells.py").write_text("import torch\nCELLS = torch.tensor([[0.5, 4, 2, 3]])")
     (project / "mine.py").write_text(
         "def ours(model, images, targets):\n    from cells import CELLS\n    return CELLS"
     )
@@ -51,4 +51,4 @@ def test_the_hosts_compute_with_the_submitted_code(tmp_path, simulated_hosts):
     while "succeeded" not in finish(start_on_laptop(cluster, *submit, "action=status")):
         assert time.monotonic() < deadline
         time.sleep(10)
-    assert pq.read_table(tmp_path / "run/results")["scores"].to_pylist() == [[1, 4, 2, 3]] * 16
+    assert pq.read_table(tmp_path / "run/results")["scores"].to_pylist() == [[0.5, 4, 2, 3]] * 16
