@@ -6,6 +6,7 @@ import time
 import pyarrow.parquet as pq
 import pytest
 import torch
+from torch.nn.functional import avg_pool2d, interpolate
 
 from tests.runtime.submission.test_audit_on_hosts import finish, start_on_laptop
 from tests.support import hosted, pets
@@ -51,4 +52,6 @@ def test_the_hosts_compute_with_the_submitted_code(tmp_path, simulated_hosts):
     while "succeeded" not in finish(start_on_laptop(cluster, *submit, "action=status")):
         assert time.monotonic() < deadline
         time.sleep(10)
-    assert pq.read_table(tmp_path / "run/results")["scores"].to_pylist() == [[0.5, 4, 2, 3]] * 16
+    heatmap = interpolate(torch.tensor([[[[0.5, 4], [2, 3]]]]), 32, mode="bilinear")
+    expected = pytest.approx(avg_pool2d(heatmap, 16).flatten().tolist())
+    assert pq.read_table(tmp_path / "run/results")["scores"].to_pylist() == [expected] * 16
