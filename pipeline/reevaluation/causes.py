@@ -74,7 +74,7 @@ def describe_changed_orders(
 
 
 def format_value(value: float, verdict: QuantityVerdict) -> str:
-    """Format a quantity's value with three decimals, unless its scale needs another notation."""
+    """Format a number with three decimals, unless the verdict's values are tiny or huge."""
     scale = max(abs(x or 0) for x in (value, verdict.before, verdict.now))
     return f"{value:z.3f}" if 1e-3 <= scale < 1e4 or scale < 1e-12 else f"{value:.2g}"
 

@@ -28,7 +28,7 @@ def describe_magnitudes(styles: MethodStyles, summaries: Iterable[Summary]) -> s
 
 
 def _describe_searches(styles: MethodStyles, marked: Iterable[Summary]) -> str:
-    """Return a sentence, with a leading space, on the searches among these summaries, if any."""
+    """Return a sentence to append that names the methods whose heatmaps we draw from orders."""
     titles = (styles.format_title(x["method"]) for x in marked if x["has_drawn_magnitudes"])
     if not (searches := list(dict.fromkeys(titles))):
         return ""

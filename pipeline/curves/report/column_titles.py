@@ -66,7 +66,10 @@ def build_column_titles(columns: Sequence[GridColumn]) -> list[str]:
 
 
 def describe_as_column(group: GroupKey, settings: RowSettings) -> GridColumn:
-    """Describe rows outside a table as its column. `group` has their labels and `lacks_auc`."""
+    """Build the column that a table would have for some results, so that they get its title.
+
+    `group` holds the results' labels, and `lacks_auc`, which is True if they have no AUC.
+    """
     metric, measure = settings.metric, str(group["measure"] or "").removeprefix(ESTIMATE_PREFIX)
     players = "patches" if str(group["players"]).startswith("grid") else "regions"
     # A plugin need not declare that it has no curve.

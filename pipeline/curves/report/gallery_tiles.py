@@ -220,7 +220,7 @@ def format_caption(row: GalleryRow) -> str:
 
 
 def _name_value(row: GalleryRow) -> str:
-    """Return the title that a table would give to the column of a row."""
+    """Return the title of a result's metric, such as "insertion AUC, imputed patches"."""
     fingerprint = row["fingerprint"]
     is_sampled = {(fingerprint, row["objective"]): row.get("stride") is not None}
     settings = mark_whole_curves({fingerprint: row["settings"]}, is_sampled)[fingerprint]

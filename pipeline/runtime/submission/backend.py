@@ -153,7 +153,7 @@ class Backend(Protocol):
         ...
 
     def start(self, job: Job, id: str) -> str | None:
-        """Submit the job under an unused ID, and return the cluster's own name for it, if any."""
+        """Submit the job under an unused ID, and return a name such as "Slurm job 7", or None."""
         ...
 
     def get_state(self, id: str) -> State | None:

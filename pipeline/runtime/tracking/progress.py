@@ -16,7 +16,7 @@ STOP_TIMEOUT_S = 60.0
 
 
 def has_hanging_watcher() -> bool:
-    """Return whether a watcher that did not stop in time is still inside its tracker."""
+    """Return whether a thread that logs progress is still blocked after it was told to stop."""
     return any(isinstance(x, ProgressWatcher) and x.was_abandoned for x in threading.enumerate())
 
 

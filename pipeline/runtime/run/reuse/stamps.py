@@ -127,7 +127,7 @@ class ShardStamps:
         return any(self._stamps[shard] != other._stamps[shard] for shard in shards)
 
     def compare_images(self, index: ShardIndex) -> tuple[bool, bool]:
-        """Check whether a shard's file is unchanged, and whether its images are decoded alike."""
+        """Return whether a shard's file, and its decoding settings, are as in the stored rows."""
         old_file, _, old = str(self._stamps.get(index.shard, "")).partition(STAMP_SEPARATOR)
         new_file, _, new = index.stamp.partition(STAMP_SEPARATOR)
         return old_file == new_file, old.partition(" ")[0] == new.partition(" ")[0]
