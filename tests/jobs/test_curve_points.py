@@ -127,7 +127,9 @@ def test_the_command_without_the_setting_completes_the_curves_without_a_search(o
         {name: row["value"] for name, row in read_rows(out).items()} for out in ("later", "whole")
     )
     assert later == pytest.approx(whole, abs=1e-5)
-    assert "estimate" not in capture(aggregate, "out=later", "tracking=disabled", "gallery=0")
+    printed = capture(aggregate, "out=later", "tracking=disabled", "gallery=0")
+    for mark in ("The estimates use", "estim."):
+        assert mark in outputs["few"] and mark not in printed
     assert "later is whole" in capture(verify, "out=later")
 
 
