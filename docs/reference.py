@@ -103,13 +103,35 @@ LIKE = {
 
 FIRST = {
     "jobs": "run audit aggregate compare reevaluate recommend",
-    "methods": f"moxi_insertion smdl {RECOMMENDED['methods']}",
+    "methods": f"moxi_insertion smdl kernel_shap {RECOMMENDED['methods']}",
     "metrics": "regions",
     "model": "timm module clip",
     "source": "image_folder",
     "submit": "slurm kuberay",
 }
 """A setting that several sections of a page share is explained in the first of these sections."""
+
+SAME = {
+    "jobs": {
+        "gallery": "compare reevaluate",
+        "kinds": "audit findings",
+        "max_failed": "audit repair",
+        "objects": "audit findings",
+        "phrases": "audit findings",
+        "resamples": "aggregate setsum",
+    },
+    "methods": {"read": "kernel_shap lime", "seed": "kernel_shap moxi_robust"},
+    "submit": {"claim": "kuberay cronjob"},
+    "sweep": {"fail_fast": "grid optuna"},
+}
+"""Settings whose comments say the same in other words. The first section explains the setting."""
+
+NARROWED = {
+    "recommend": "curve_points",
+    "setsum": "curve_points",
+    "undesirable": "engine.precision",
+}
+"""Settings of which a job accepts only the default, so that the limit of its schema is untrue."""
 
 PART_FOLDERS = ("masking", "methods", "players", "score")
 """The folders whose presets can be parts of other components."""
@@ -129,6 +151,11 @@ class Setting(NamedTuple):
     name: str
     default: str
     comment: str
+
+    @property
+    def last_name(self) -> str:
+        """The name without the keys above it, such as `wait_s` for `lock.wait_s`."""
+        return self.name.rpartition(".")[2]
 
 
 class Choice(NamedTuple):
@@ -247,6 +274,7 @@ def group(folder: str) -> str:
     lines += overview("Other choices" if recommended else "Choices", others)
     lines += overview("Presets of papers", [choices[name] for name in sorted(papers)])
     lines.append("\n## Settings")
+    choices = unify_comments(choices, SAME.get(folder, {}))
     sections = describe_sections(choices, bases, FIRST.get(folder, "").split())
     lines += [f"\n### {name}\n\n{text}" for name, text in sections.items() if text]
     return "\n".join(lines) + "\n"
@@ -259,6 +287,25 @@ def overview(title: str, choices: list[Choice]) -> Iterator[str]:
     for one in choices:
         link = format_link(one.name) if one.settings else f"`{one.name}`"
         yield f"| {link} | {cell(one.about)} |"
+
+
+def unify_comments(choices: Mapping[str, Choice], same: Mapping[str, str]) -> dict[str, Choice]:
+    """Give the settings that `same` lists the comment that they have in their first section."""
+    replacements: dict[tuple[str, str], str] = {}
+    for name, sections in same.items():
+        first, *others = (
+            {one.last_name: one.comment for one in choices[section].settings}[name]
+            for section in sections.split()
+        )
+        replacements |= {(name, comment): first for comment in others}
+
+    def unify(one: Setting) -> Setting:
+        return one._replace(comment=replacements.get((one.last_name, one.comment), one.comment))
+
+    return {
+        name: choice._replace(settings=list(map(unify, choice.settings)))
+        for name, choice in choices.items()
+    }
 
 
 def describe_sections(
@@ -274,8 +321,7 @@ def describe_sections(
             paragraphs.append(sentence)
         shared: dict[str, list[Setting]] = {}
         for setting in link_parts(settings):
-            key = (setting.name.rpartition(".")[2], setting.comment)
-            section = explained_in.setdefault(key, name)
+            section = explained_in.setdefault((setting.last_name, setting.comment), name)
             if section == name or setting.comment == CLASS_COMMENT:
                 rows.append(setting)
             else:
@@ -368,6 +414,7 @@ def jobs() -> str:
     for name in bases:  # Such a file holds only what it changes.
         settings = {one.name: one for one in [*choices["run"].settings, *choices[name].settings]}
         choices[name] = choices[name]._replace(settings=list(settings.values()))
+    choices = unify_comments(choices, SAME["jobs"])
     for name, text in describe_sections(choices, bases, FIRST["jobs"].split()).items():
         lines.append(f"\n## {name}\n\n{cell(choices[name].about)}\n\n{text}")
     return "\n".join(lines) + "\n"
@@ -378,7 +425,8 @@ def read_job(path: Path) -> Choice:
     source = (ROOT / "jobs" / f"{path.stem}.py").read_text()
     summary = (ast.get_docstring(ast.parse(source)) or "").partition("\n\n")[0]
     schema = importlib.import_module(f"pixel_quorum.jobs.{path.stem}").main.schema
-    allowed = dict(limits(schema))
+    narrowed = NARROWED.get(path.stem, "").split()
+    allowed = {name: limit for name, limit in limits(schema) if name not in narrowed}
     settings = [
         setting._replace(comment=describe_setting(setting, allowed.get(setting.name, "")))
         for setting in read(path).settings
@@ -387,11 +435,15 @@ def read_job(path: Path) -> Choice:
 
 
 def table(settings: list[Setting]) -> Iterator[str]:
-    """Yield the lines of a table of settings."""
+    """Yield the lines of a table of settings, which gives each meaning only once."""
     if settings:
         yield "| setting | default | meaning |\n|---|---|---|"
+    first_names: dict[str, str] = {}
     for setting in settings:
-        yield f"| `{setting.name}` | {cell(f'`{setting.default}`')} | {cell(setting.comment)} |"
+        first = first_names.setdefault(setting.comment, setting.name)
+        is_repeated = first != setting.name and setting.comment != CLASS_COMMENT
+        meaning = f"See `{first}`." if is_repeated else setting.comment
+        yield f"| `{setting.name}` | {cell(f'`{setting.default}`')} | {cell(meaning)} |"
 
 
 def describe_setting(setting: Setting, limit: str) -> str:
@@ -417,7 +469,8 @@ def columns() -> str:
     lines = [
         "# Columns of results\n",
         "`run` writes these columns to `<out>/results/**/*.parquet`, with one row "
-        "for each image, method, objective and metric. [Audits](../files.md#evidence) and "
+        "for each image, method, metric, curve masking and objective. "
+        "[Audits](../files.md#evidence) and "
         "[undesirable pixels](../files.md#undesirable-pixels) have columns of their own.\n",
         "| column | type | meaning |\n|---|---|---|",
     ]
