@@ -95,7 +95,11 @@ def serve_bucket(folder: Path) -> Iterator[s3fs.S3FileSystem]:
         patch.dict(os.environ, variables),
         serve(folder, command, lambda: requests.get(endpoint, timeout=60).status_code),
     ):
-        store = s3fs.S3FileSystem(endpoint_url=endpoint, use_listings_cache=False)
+        # An early write can take longer than s3fs waits. The server would carry out the repeated
+        # request too, and thereby change the modification time of a job's input.
+        store = s3fs.S3FileSystem(
+            endpoint_url=endpoint, use_listings_cache=False, config_kwargs={"read_timeout": 120}
+        )
         store.mkdir("bucket")
         yield store
 
