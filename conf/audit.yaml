@@ -5,7 +5,7 @@ defaults:
   - model: resnet18
   - players: patch7
   - masking: null  # null drops the tokens of a Vision Transformer, and is zero for other models, unless donors do better in a trial on 12 images.
-  - masking@second_masking: null  # The fill under which evidence is tested again, as in masking@second_masking=blur. null is mean, or black with evidence.share, or other donors.
+  - masking@second_masking: null  # The masking under which evidence is tested again, as in masking@second_masking=blur. null is mean, or black with evidence.share, or other donors.
   - cluster: local
   - tracking: disabled
   - _self_
@@ -18,11 +18,11 @@ checks: []  # Further checks, from packages in plugins, as in 'checks=[mypkg.uns
 evidence:
   enabled: true  # Whether to search for the evidence of each image after the verdict, which takes seconds for each image.
   images: null  # The largest number of images whose evidence is searched, beginning with the mistakes. null takes all.
-  log_odds_share: 0.5  # Evidence must keep this share of the whole image's log-odds, and half of its probability, under two fills.
-  share: null  # If given, evidence only has to keep this share of the whole image's probability, under one fill.
+  log_odds_share: 0.5  # Evidence must keep this share of the whole image's log-odds, and half of its probability, under two maskings.
+  share: null  # If given, evidence only has to keep this share of the whole image's probability, under one masking.
   max_size: 0.5  # The largest share of an image's patches that counts as evidence.
   heatmap: true  # Whether Grad-CAM says which patches to try first, where it suits the model.
-  controls: 0.1  # The share of the images on which the search is repeated for a random wrong class. 0 also skips the trial of the fill.
+  controls: 0.1  # The share of the images on which the search is repeated for a random wrong class. 0 also skips the trial of the masking.
   seed: 0  # Chooses those images and their wrong classes.
 findings:
   enabled: true  # Whether to look for error slices and shortcuts. They come before the evidence.

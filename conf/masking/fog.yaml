@@ -1,3 +1,3 @@
-# Hidden pixels show the image with ImageNet-C's fog (pip install imagecorruptions-imaug).
+# Hidden pixels show the image with ImageNet-C's fog (needs the extra `corruptions`).
 _target_: pixel_quorum.inference.masking.corruption.Corruption
 kind: fog
