@@ -25,7 +25,7 @@ interaction: For each position of the order, MoXI's interaction of that region w
 own_value: For each region, what it does alone, in log-odds under `masking`. For insertion, this is its self-context Shapley value, the gain over the blank image. For deletion, it is the loss when only that region is hidden. It is present wherever `interaction` is, except in rows of earlier releases.
 pairs: The interaction of each pair of regions i < j, row by row. `banzhaf_pairs` stores the fitted Banzhaf interactions, and `pairwise` the interactions in the blank or the whole image. In `details`, `banzhaf_pairs` stores `singles_share` and `pairs_share`, the `strongest_pairs` with their intervals and `confirmed`, the `mean_squares` of the interactions by distance, the `mean_value` of a coalition, and whether the values are `exact`.
 details: Further results of the method, as JSON. `class_targeted` stores `reached`, `phase_a` and `phase_b`. Cheaper searches store `tail`, `front` and `rival`.
-ranking_precision: The arithmetic in which a search ranked its candidates. It is fp32, except in an audit with a fast copy and in the rows of earlier releases.
+ranking_precision: The arithmetic in which a search ranked its candidates. It is the value of `engine.precision`, or the format of a fast copy. It is null if the orders come from another run.
 regions: The region of each pixel, as a greyscale PNG. It is stored only if a model has divided the image, by a heatmap or with Segment Anything.
 fraction: The x values of the curve, which are the fractions of the pixels that are inserted or deleted, from 0 to 1.
 probability: The target's probability at each point of the curve.

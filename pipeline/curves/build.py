@@ -143,7 +143,6 @@ def _prepare_subworks(
     search_components = {"players": players, "masking": masking}
     order_fingerprints = compute_order_fingerprints(identity, search_components, methods, model)
     names = {"model": model.name, "weights": model.weights_hash[:8]}
-    names["ranking_precision"] = model.ranking
     names |= {role: get_component_name(component) for role, component in search_components.items()}
 
     scoring_model = {}
@@ -157,6 +156,8 @@ def _prepare_subworks(
         }
         names |= {"order_model": source.model, "order_weights": source.weights}
         methods = build_placeholder_methods(methods)
+    else:
+        names["ranking_precision"] = evaluation.engine.precision
     _check_all_differ("methods", order_fingerprints)
 
     def build_subwork(metric: Metric, node: Settings, left_out: Container[str]) -> CurvesWork:

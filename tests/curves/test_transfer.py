@@ -318,6 +318,7 @@ def test_ambiguous_orders_require_a_choice_and_own_orders_are_rejected(shard, tm
     assert chosen["orders"]["fingerprints"] == {"random_0": fingerprints[other_model]}
     assert resolve_stored_orders(chosen) == chosen  # config.yaml stores the resolved form.
     transferred_run = run_inline(chosen)[0]  # Its rows also hold the orders.
+    assert set(transferred_run.read()["ranking_precision"].to_pylist()) == {None}
     chained_orders = build_settings(
         shard, tmp_path / "y", "test_vit", *small_run, f"orders={transferred_run.out}"
     )["orders"]

@@ -56,6 +56,9 @@ def build(
         identity["heatmap"] = describe_for_model(GradCam(), model)
     names = {role: get_component_name(components[role]) for role in ("players", "masking")}
     names |= {"model": model.name, "weights": model.weights_hash[:8]}
+    names["ranking_precision"] = settings["engine"]["precision"]
+    if model.ranking != "fp32":  # A fast copy stands in for the model.
+        names["ranking_precision"] = model.ranking
     return work_class(
         draws=draws,
         candidates=Candidates(model, data, classes) if draws else None,
@@ -63,7 +66,7 @@ def build(
         model=model,
         classes=classes,
         fingerprints={ROW_NAME: compute_fingerprint(identity)},
-        names=names | {"ranking_precision": model.ranking},
+        names=names,
         **components,
     )
 

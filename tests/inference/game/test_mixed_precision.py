@@ -209,6 +209,7 @@ def test_the_protocol_of_a_run_states_the_change_under_all_its_maskings(tmp_path
     assert json.loads(fact["value"])["n_passes"] == 2 * 2 * 8
     assert "bf16 changed the explained probability of 32 masked images" in fact["text"]
     assert fact["text"] in " ".join(result.protocol.split())
+    assert set(result.rows["ranking_precision"].to_pylist()) == {"mixed"}
 
 
 @pytest.mark.usefixtures("without_report")

@@ -36,6 +36,11 @@ def with_engine(settings, **engine):
     return settings | {"engine": settings["engine"] | engine}
 
 
+def test_the_rows_of_a_model_in_bf16_do_not_claim_fp32(settings, work):
+    in_bf16 = registry.build_work("audit", with_engine(settings, precision="bf16"))
+    assert [x.names["ranking_precision"] for x in (work, in_bf16)] == ["fp32", "bf16"]
+
+
 @pytest.fixture
 def settle(settings, work, tmp_path, monkeypatch):
     """Settle the ranking of a large run, whose trial would choose fp16."""
