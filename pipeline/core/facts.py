@@ -113,13 +113,16 @@ def describe_input(
 
     def state(value_and_text: tuple[Any, str], *keys: str) -> Fact:
         weakest = min((sources[key] for key in keys), key=lambda x: _WEAKEST_FIRST.index(x.kind))
+        origin = weakest.origin
         if weakest.kind == "assumed":
+            if any(sources[key] == GIVEN for key in keys):
+                origin = f"{GIVEN.origin} and {origin}"
             keys = tuple(key for key in keys if sources[key].kind == "assumed")
         return Fact(
             value=value_and_text[0],
             text=value_and_text[1],
             source=weakest.kind,
-            origin=weakest.origin,
+            origin=origin,
             settings=tuple(f"model.preprocessing.{key}" for key in keys if key != TRANSFORM_KEY),
         )
 

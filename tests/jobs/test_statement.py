@@ -18,6 +18,7 @@ import torch
 from PIL import Image
 
 from pixel_quorum.api import compare_methods, explain, load_comparison
+from pixel_quorum.core.facts import GIVEN, Source, describe_input
 from pixel_quorum.core.storage import open_rows
 from pixel_quorum.curves.analysis.aggregate import aggregate_curves
 from pixel_quorum.curves.report.protocol import describe_protocol
@@ -116,6 +117,13 @@ def test_an_assumed_fact_stands_out_and_names_its_setting_also_in_a_repetition()
     assert "mean (0.1, 0.2, 0.3) [given]" in first
     assert re.search(r"centre crop of \d+ x \d+ \[ASSUMED: [^\]]*crop_pct", first)
     assert "nothing to compute" in second and find_statement(second) == find_statement(first)
+
+
+def test_a_size_that_follows_from_a_setting_is_not_credited_to_the_release_alone():
+    config = {"input_size": (3, 224, 224), "crop_pct": 0.875, "crop_mode": "center"}
+    resize = describe_input(config, {"crop_pct": GIVEN}, Source("assumed", "X"))["resize"]
+    assert (resize.text, resize.origin) == ("shorter side resized to 256", "your settings and X")
+    assert resize.is_assumed
 
 
 def test_a_sweep_states_what_changes_between_its_cells():
