@@ -4,4 +4,4 @@ defaults:
   - _self_
   - override schema: check
 
-images: 16  # The number of images in the tables. They are drawn from all classes.
+images: 16  # The number of images in the tables. They are drawn from all classes, whatever dataset.limit selects.

@@ -221,7 +221,7 @@ def check_softmax(report: CheckReport, logits_BK: Tensor, *, has_curves: bool) -
     top_probability = float(probability_BK.amax(1).mean())
     relative_entropy = measure_relative_entropy(logits_BK)
     entropy_text = f"entropy {relative_entropy:.3f} of the maximum"
-    report.facts["softmax"] = f"largest probability {top_probability:.3f}, {entropy_text}"
+    report.facts["softmax"] = f"mean top probability {top_probability:.3f}, {entropy_text}"
     if relative_entropy > MAX_RELATIVE_ENTROPY:
         report.warnings.append(
             f"The softmax is nearly uniform ({entropy_text}). Check that the weights are trained. "
@@ -229,8 +229,8 @@ def check_softmax(report: CheckReport, logits_BK: Tensor, *, has_curves: bool) -
         )
     elif has_curves and top_probability > MAX_TOP_PROBABILITY:
         report.warnings.append(
-            f"The softmax is saturated (largest probability {top_probability:.4f}), so probability "
-            "curves are step functions. When you compare methods with `run`, use log-odds instead "
-            "('metrics=[regions]' metrics.regions.read=log_odds). For a model with prototypes, "
-            "lower model.scale. `audit` measures no curves."
+            f"The softmax is saturated (mean top probability {top_probability:.4f}), so curves of "
+            "probabilities are nearly step functions. Let each metric read log-odds instead, as "
+            "with metrics.regions.read=log_odds metrics.imputed.read=log_odds. For a model with "
+            "prototypes, lower model.scale. `audit` measures no curves."
         )
