@@ -79,7 +79,7 @@ class Alternative:
         explains_spare_outputs: Whether it shows which of the model's classes the dataset lacks.
             Nothing supports the configured order then, so less evidence is needed.
         misnames_outputs: Whether the labels are shifted or ImageNet's outputs have the dataset's
-            names. No reader of a table would notice that.
+            names. No further evidence is needed then.
         may_be_weakness: Whether a weak or biased model could show the same gain.
     """
 

@@ -9,8 +9,6 @@ import numpy as np
 import torch
 
 from ..analysis.statistics.label_fit import MATCHING_ADVICE, OVERRULING_ADVICE
-from ..attribution.metrics.protocol import MetricTraits
-from ..core.components import build_component
 from ..core.storage import RunDir
 from ..core.system.error_messages import end_sentence
 from ..core.system.failures import format_failure_reasons
@@ -71,9 +69,8 @@ def check_before_run(settings: Mapping[str, Any], model: Model, data: Shards) ->
     """Say how the labels are matched and how well they fit, and print and return the warnings.
 
     Raises:
-        UsageError: If another preprocessing is far better, if the outputs are misnamed, or if the
-            run needs labels that do not fit. A run that continues stored rows may have been allowed
-            to go on before.
+        UsageError: If another preprocessing is far better, or if the labels do not fit the outputs.
+            A run that continues stored rows may have been allowed to go on before.
     """
     result = check_labels(settings, model, data)
     raise_if_run_stops(settings, model, data, result)
@@ -98,20 +95,6 @@ def raise_if_run_stops(
         raise result.build_error()
 
 
-def needs_labels(settings: Mapping[str, Any]) -> bool:
-    """Return whether the results of a command depend on its labels.
-
-    A command without a `target`, such as an audit or a plugin's study, is taken to need them.
-    """
-    metrics = (
-        build_component(node, f"metrics.{name}", allowed=settings.get("plugins", ()))
-        for name, node in settings.get("metrics", {}).items()
-    )
-    return settings.get("target", "label") == "label" or any(
-        MetricTraits(metric).reads_labels for metric in metrics
-    )
-
-
 def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> LabelCheck:
     """Classify a sample from all classes, and look for a set-up that explains it far better."""
     if settings.get("answer") or model.output == "scalar":
@@ -127,7 +110,7 @@ def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> Lab
     doubts = (_describe_misspelt_class, _describe_open_numbers, _describe_unread_classes)
     if warning := next(filter(None, (describe(sample) for describe in doubts)), ""):
         report = CheckReport(facts=match, warnings=[warning])
-        return LabelCheck(report=report, stops=may_stop and needs_labels(settings))
+        return LabelCheck(report=report, stops=may_stop)
     sample.grow(IMAGES_PER_STEP, [])
     alternative, misfit, inputs = None, "", sample.list_inputs()
     is_untrained = settings["model"].get("weights") == "random"
@@ -149,10 +132,8 @@ def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> Lab
     # The verdict of an audit says that a model is poor.
     if not (misfit or is_conclusive or is_untrained or _is_audit(settings)):
         misfit = _describe_misfit(sample)
-    if is_conclusive and alternative and (alternative.variant or alternative.misnames_outputs):
-        stops = may_stop  # The predictions are wrong too, or their names are.
-    else:
-        stops = may_stop and bool(is_conclusive or misfit) and needs_labels(settings)
+    # Even a run that explains predictions reports an accuracy, and names the predicted classes.
+    stops = may_stop and bool(is_conclusive or misfit)
     report = _report_agreement(sample, alternative, misfit)
     has_labels = bool(len(sample) or sample.size_by_label)
     has_curves = any(x.get("read") != "log_odds" for x in settings.get("metrics", {}).values())

@@ -120,14 +120,23 @@ def test_the_printed_setting_fixes_the_command(command, kind, colours, cause):
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("job", ["check", "run", "recommend", "undesirable"])
-def test_every_command_that_explains_labels_stops_on_a_wrong_class_order(job):
+def test_every_command_that_explains_predictions_stops_on_a_wrong_class_order(job):
     save_photos()
     save_weights(COLOURS[[2, 0, 3, 1]])
     job_settings = ("players.grid=2", "methods=[random_0,saliency]")
     if job == "undesirable":
         job_settings = ("greedy_grid=2", "methods=[undesirable_base]")
     with pytest.raises(UsageError, match=re.escape("dataset.class_outputs=[1,3,0,2]")):
-        run_job_inline(job, *COMMAND, *job_settings, "target=label")
+        run_job_inline(job, *COMMAND, *job_settings, "target=prediction")
+
+
+def test_a_thousand_shuffled_outputs_stop_a_run_that_explains_predictions():
+    data = save_photos([f"class{number:02}" for number in range(40)], count=1)
+    colours = np.full((1000, 3), -255)
+    colours[np.random.default_rng(0).permutation(np.arange(40, 1000))[:40]] = COLOURS[:40]
+    colours[:40] = -300  # The outputs with the numbers of the labels are ranked last.
+    result = check(build_model(colours), data, target="prediction")
+    assert result.stops and "dataset.class_outputs" in str(result.build_error())
 
 
 def test_an_unnamed_imagenet_model_stops_a_run_that_needs_no_labels():

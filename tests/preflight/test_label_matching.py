@@ -150,28 +150,19 @@ def test_the_advice_names_the_estimated_outputs_that_few_images_confirm(out, tmp
 
 
 @pytest.mark.thorough
-def test_only_what_needs_the_labels_stops(out, tmp_path, capsys):
-    assert run_job_inline(*RENUMBERED, f"out={out}") == 0
-    assert re.search("warning: .*subset .* numbered from 0", capsys.readouterr().out)
+def test_labels_that_do_not_fit_stop_a_run_and_the_later_uses_of_its_rows(out, tmp_path):
+    advice = r"numbered from 0.*dataset\.class_outputs"
+    with pytest.raises(UsageError, match=advice):
+        run_job_inline(*RENUMBERED, f"out={out}")
+    assert run_job_inline(*RENUMBERED, f"out={out}", "label_check=skip") == 0
     promotion = ("reevaluate", "promote=true", "baseline=main", f"baselines={tmp_path}")
-    for command in (
-        (*RENUMBERED, "target=label"),
-        (*RENUMBERED, "metrics=[regions]", "metrics.regions.read=accuracy"),
-        ("aggregate", "subset=correct", "gallery=0"),
-        (*promotion, "plugins=[tests]"),
-    ):
-        with pytest.raises(UsageError, match=r"numbered from 0.*dataset\.class_outputs"):
+    for command in (("aggregate", "subset=correct", "gallery=0"), (*promotion, "plugins=[tests]")):
+        with pytest.raises(UsageError, match=advice):
             run_job_inline(*command, f"out={out}")
     with pytest.raises(UsageError, match="numbered from 0"):
         run_job_inline("reevaluate", f"baseline={out}", f"out={out}-night", "plugins=[tests]")
     assert run_job_inline(*promotion, "plugins=[tests]", f"out={out}", "label_check=warn") == 0
     assert run_job_inline(*RENUMBERED, f"out={out}", "target=label", "label_check=warn") == 0
-
-
-@pytest.mark.thorough
-def test_a_sweep_stops_only_the_cell_that_explains_labels(out):
-    assert run_job_inline(*RENUMBERED, f"out={out}", "-m", "target=prediction,label") != 0
-    assert all(row["target"] == row["prediction"] for row in read_rows(out))
 
 
 def test_packs_with_other_classes_are_not_mixed(out, tmp_path):

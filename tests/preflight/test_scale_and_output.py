@@ -61,7 +61,7 @@ def test_a_mean_and_std_for_bytes_stop_a_run_without_labels(job):
 
 @pytest.mark.usefixtures("photos")
 def test_several_labels_need_a_stated_output():
-    lines = [f"{x},{i % 3} 3" for i, x in enumerate(sorted(Path("photos").rglob("*.png")))]
+    lines = [f"{x},{i % 2 * 2} 3" for i, x in enumerate(sorted(Path("photos").rglob("*.png")))]
     Path("list.csv").write_text("\n".join(["path,label", *lines]))
     command = ["list.csv", *COMMAND[1:], "methods=[random_0]", "metrics=[regions]", "images=1"]
     torch.save(timm.create_model("test_resnet", num_classes=4).state_dict(), "weights.pth")

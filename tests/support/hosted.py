@@ -20,7 +20,7 @@ N_WORKER_HOSTS = int(os.environ.get("WORKER_HOSTS", 2))
 
 def format_gpu_overrides(seconds: float = 0.0, side: int = 8) -> str:
     """Return the overrides for a simulated GPU model with this batch time and input size."""
-    network = "model=module model.name=faulty.gpu.StandIn"
+    network = "model=module model.name=faulty.gpu.StandIn label_check=warn"
     size = f"+model.kwargs.side={side} model.preprocessing={{input_size:[3,{side},{side}]}}"
     return f"{network} {size} +model.kwargs.seconds={seconds}"
 

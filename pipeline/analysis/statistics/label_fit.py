@@ -1,7 +1,7 @@
 """Test whether the labels of stored rows are the outputs of their model.
 
 A run tests this on logits before it starts. A subset of its rows and a baseline need the labels
-later, when only the predictions are left, and the run may not have needed them.
+later, when only the predictions are left, and the run may have skipped its test.
 """
 
 import logging

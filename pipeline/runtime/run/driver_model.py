@@ -100,12 +100,12 @@ class DriverModel:
         Steps have no `label_check`, and skip it.
 
         Raises:
-            UsageError: If needed labels do not fit, or another preprocessing is far better.
+            UsageError: If the labels do not fit, or another preprocessing is far better.
         """
-        from ...preflight.label_check import check_before_run, needs_labels
+        from ...preflight.label_check import check_before_run
 
         dataset = read_options(RunOptions, settings).dataset
-        setup = repr([self._key, {**dataset, "slice": None, "limit": None}, needs_labels(settings)])
+        setup = repr([self._key, {**dataset, "slice": None, "limit": None}])
         if "label_check" not in settings or setup in self._checked_setups:
             return []
         warnings = check_before_run(settings, work.model, work.data)
