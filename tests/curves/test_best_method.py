@@ -72,8 +72,23 @@ def test_insignificant_lead_is_reported_as_a_tie(tmp_path):
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
     html = study.build_section(0).html
     assert "cannot be told apart from" in html and html.count("<td><u>") == 1
-    n_more = best_method.round_to_two_digits(rival.more_images)
-    assert f"About {n_more:,} more images would probably settle it." in html
+
+
+@pytest.mark.parametrize(("lead", "shown"), [(0.06, "17"), (0.001, "-")])
+def test_more_images_are_conditional_and_never_a_large_multiple_of_those_seen(
+    tmp_path, lead, shown
+):
+    """With a standard deviation of 0.107, the leads need about 25 and 90,000 images in all."""
+    aucs = 0.5 + lead + np.tile([0.1, -0.1], 4)
+    run = write_run(tmp_path, {"a": list(aucs), "b": [0.5] * 8})
+    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (stored,) = study.extra_files["comparisons"]["more_images"].to_pylist()
+    assert 8 + stored == pytest.approx((2.8 * aucs.std(ddof=1) / lead) ** 2, rel=0.2)
+    sentence = f"If the true lead is this large, about {shown} more images should settle it."
+    for text in (study.terminal_text, study.build_section(0).html):
+        assert (sentence in text) == ("should settle it" in text) == (shown != "-")
+        assert f"{stored:,}" not in text or shown != "-"
+    assert study.tables["comparisons"].rows[1][-2] == shown
 
 
 def test_too_few_images_promise_no_number_that_would_settle_it(tmp_path):

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from ...analysis.report.content import shorten_title
 from ...analysis.report.tables import format_interval
 from ...analysis.statistics.intervals import Interval, get_min_sample_size
-from ...core.system.counts import format_subject, join_words
+from ...core.system.counts import format_count, format_subject, join_words
 from .comparison_groups import ComparisonGroup, GroupLabels, find_differing_labels, format_labels
 from .comparisons import TOO_FEW_IMAGES, Comparisons, Row
 from .curve_sums import AUC_NAMES
@@ -18,6 +18,8 @@ from .subject import format_image_range
 
 MAX_NAMED_METHODS = 3
 """A sentence names up to this many beaten methods. For more methods it gives only their number."""
+MAX_EXTRAPOLATION = 10
+"""A lead that needs more than this multiple of its images is too uncertain to give a number."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -114,12 +116,11 @@ class BestMethod:
         """A sentence on how many more images would separate the top two, or an empty string."""
         runner_up = self.rivals[0]
         is_open = runner_up.tied and runner_up.difference and not self.is_weak
-        if self.too_few_note or not is_open or not runner_up.more_images:
+        count = round_more_images(runner_up.more_images, runner_up.n)
+        if self.too_few_note or not is_open or not count:
             return ""
-        count = round_to_two_digits(runner_up.more_images)
-        return (
-            f"About {count:,} more {'image' if count == 1 else 'images'} would probably settle it."
-        )
+        images = format_count(count, "more images")
+        return f"If the true lead is this large, about {images} should settle it."
 
     @property
     def lead_text(self) -> str:
@@ -188,8 +189,16 @@ def find_best_methods(
     return sorted(best_methods, key=lambda best: best.labels.objective != "insertion")
 
 
-def round_to_two_digits(count: int) -> int:
-    """Round an estimated count to two significant digits, such as 1700 for 1743."""
+def format_more_images(count: int | None, n_images: int) -> str:
+    """Return the table cell for an estimated number of further images."""
+    rounded = round_more_images(count, n_images)
+    return "-" if rounded is None else f"{rounded:,}"
+
+
+def round_more_images(count: int | None, n_images: int) -> int | None:
+    """Round an estimate from `n_images` to two digits, or return None if it reaches too far."""
+    if count is None or count > MAX_EXTRAPOLATION * n_images:
+        return None
     return round(count, 2 - len(str(count))) if count >= 100 else count
 
 

@@ -9,7 +9,7 @@ from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.tables import Table, format_mean, format_number, format_summary_mean
 from ...core.system.counts import join_words
 from ..analysis.aggregate import CurvesAggregate
-from ..analysis.best_method import BestMethod
+from ..analysis.best_method import BestMethod, format_more_images
 from ..analysis.metric_grid import GridMethod
 from ..analysis.summaries import Summary
 from .table_columns import TableColumn, TableColumns
@@ -56,12 +56,12 @@ def _build_comparisons(column: TableColumn, verdict: BestMethod) -> Table:
             rival.difference_text,
             f"{rival.n_worse} of {rival.n}",
             "no" if rival.tied else "yes",
-            "-" if rival.more_images is None else f"{rival.more_images:,}",
+            format_more_images(rival.more_images, rival.n),
         ]
         for rival in verdict.rivals
     ]
     heads = ["method", f"behind {verdict.title} by", "images on which it is worse"]
-    heads += ["significant", "more images needed"]
+    heads += ["significant", "more images needed if the true lead is this large"]
     return Table(heads, rows, column.title).drop_empty_cells()
 
 

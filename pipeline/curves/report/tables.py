@@ -17,6 +17,7 @@ from ...analysis.report.tables import (
 )
 from ...studies.base.titles import LABEL_HEADINGS, find_varying_labels
 from ..analysis.aggregate import CurvesAggregate
+from ..analysis.best_method import format_more_images
 from ..analysis.comparison_groups import GroupLabels
 from ..analysis.comparisons import Row
 from ..analysis.curve_readout import AREA_BUDGETS_PERCENT, SMALL_AREA_PERCENT
@@ -30,6 +31,8 @@ from .table_columns import TableColumns, name_metric
 from .views import ResultViews
 
 _BuildTable = Callable[[CurvesAggregate, Sequence[Summary]], Table | None]
+
+MORE_IMAGES_NOTE = "The numbers of more images assume that the true difference is the measured one."
 
 
 def build_further_tables(views: ResultViews) -> dict[str, Table]:
@@ -164,7 +167,7 @@ def build_comparison_table(aggregate: CurvesAggregate) -> Table | None:
     headings += ["more images", "images"]
     compared = {row[x] for row in comparisons for x in ("fingerprint", "against_fingerprint")}
     summaries = (x.summary for x in aggregate.groups if x.summary["fingerprint"] in compared)
-    note = list_marked_measures(aggregate, summaries)
+    note = f"{MORE_IMAGES_NOTE} {list_marked_measures(aggregate, summaries)}".rstrip()
     return Table(headings, rows, title="image by image, against the reference", note=note)
 
 
@@ -192,7 +195,6 @@ def _pair_objectives(summaries: Sequence[Summary]) -> list[dict[str, Summary]]:
 
 def _format_comparison(comparison: Row, labels: Sequence[str]) -> list[str]:
     """Return the table cells for one row of comparisons.parquet, including its group's labels."""
-    more_images = comparison["more_images"]
     return [
         comparison["method"] + (" (own masking)" if comparison["own_masking"] else ""),
         *labels,
@@ -200,7 +202,7 @@ def _format_comparison(comparison: Row, labels: Sequence[str]) -> list[str]:
         format_interval(comparison, "difference", "+.3f"),
         f"{comparison['better']}/{comparison['worse']}",
         format_number(comparison["cohens_dz"], "+.2f"),
-        "-" if more_images is None else f"{more_images:,}",
+        format_more_images(comparison["more_images"], comparison["n"]),
         str(comparison["n"]),
     ]
 
