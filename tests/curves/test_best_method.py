@@ -198,6 +198,24 @@ def test_tiny_significant_difference_gets_enough_decimals(tmp_path):
     )
 
 
+@pytest.mark.parametrize(
+    ("precision", "ending"), [("fp32", "."), ("mixed", ", computed in mixed precision.")]
+)
+def test_every_caption_states_a_precision_other_than_fp32(tmp_path, precision, ending):
+    parts = [
+        (
+            [make_curve_row(key, method, method) for key in "xyz"],
+            make_provenance(method, method, engine={"precision": precision}),
+        )
+        for method in "ab"
+    ]
+    (study,) = registry.summarize_run(SETTINGS | {"out": write_parts(tmp_path, *parts).out})
+    assert "results" in study.tables
+    for table in study.tables.values():
+        formats = table.to_all_formats()
+        assert all(f"on 3 images of toy{ending}" in formats[x] for x in ("tex", "md"))
+
+
 def test_methods_that_never_ran_in_the_same_arithmetic_are_no_rivals(tmp_path):
     parts = []
     for method, (auc, precision) in {

@@ -10,7 +10,7 @@ from ...analysis.statistics.means import count_distinct
 from ...core.storage.scope import list_join_gaps
 from ...core.storage.selections import UsedSelections
 from ...core.system.counts import format_count, join_words
-from ...studies.base.statement import describe_target
+from ...studies.base.statement import describe_precision, describe_target
 from .comparison_groups import ScoredRows
 
 SUBSET_NOUNS = {"correct": "correctly classified images", "wrong": "misclassified images"}
@@ -24,6 +24,7 @@ class Subject(NamedTuple):
     Attributes:
         selections: How the commands have chosen the images.
         caveats: What a reader would not expect of the images. `images` ends with them.
+        precision: The arithmetic of the rows, or an empty string if all are in fp32.
     """
 
     models: str
@@ -31,6 +32,7 @@ class Subject(NamedTuple):
     images: str
     selections: UsedSelections = UsedSelections({})
     caveats: Sequence[str] = ()
+    precision: str = ""
 
     @classmethod
     def from_rows(cls, scored_rows: ScoredRows, included: Container[str], subset: str) -> Self:
@@ -54,6 +56,8 @@ class Subject(NamedTuple):
         attribute, _, value = subset.rpartition(":")
         images += f" whose {attribute} is {value}" if attribute else ""
         caveats = selections.list_caveats(is_one_split=attribute.endswith("split"))
+        precisions = {scored_rows.settings[name].stored.precision for name in fingerprints}
+        precision = join_words(list(map(describe_precision, sorted(precisions))), "or")
         return cls(
             models=join_words([scored_rows.names[name].model for name in fingerprints]),
             targets=join_words(
@@ -62,12 +66,14 @@ class Subject(NamedTuple):
             images=images + "".join(f" ({caveat})" for caveat in caveats),
             selections=selections,
             caveats=caveats,
+            precision=precision if precisions - {"fp32"} else "",
         )
 
     @property
     def text(self) -> str:
         """The sentence with which a caption begins."""
-        return f"Results for {self.models}, explaining {self.targets}, on {self.images}."
+        precision = f", computed {self.precision}" if self.precision else ""
+        return f"Results for {self.models}, explaining {self.targets}, on {self.images}{precision}."
 
 
 def format_image_range(counts: Sequence[int]) -> str:

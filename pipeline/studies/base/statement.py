@@ -193,6 +193,11 @@ def describe_target(stored: StoredSettings, class_names: Sequence[str] = ()) -> 
     return TARGET_NAMES.get(target, f"the class {target}{name}")
 
 
+def describe_precision(precision: str) -> str:
+    """Return the arithmetic of the forward passes, as in "in mixed precision"."""
+    return "in mixed precision" if precision == "mixed" else f"in {precision}"
+
+
 def describe_players(players: str) -> str:
     """Return the parts into which an image is divided, as in "7 x 7 patches"."""
     side = players.removeprefix("grid")
@@ -230,7 +235,7 @@ def _state_network(description: ResultDescription, name: str) -> dict[str, Fact]
         recorded = replace(fact, source="recorded", origin="the checkpoint")
         facts["arguments"] = fact if stored.model.get("kwargs") else recorded
     if precision != "fp32":  # The model's facts replace this one if they hold a measured change.
-        text = "in mixed precision" if precision == "mixed" else f"in {precision}"
+        text = describe_precision(precision)
         facts["precision"] = state_choice(precision, text, "engine.precision")
     return facts
 
