@@ -26,9 +26,8 @@ from pixel_quorum.core.components.limits import (
     setting,
 )
 from pixel_quorum.core.components.options import read_options
+from pixel_quorum.core.system.exit_statuses import REJECTED_STATUS
 from pixel_quorum.runtime.config import entry_point
-
-THRESHOLD_EXIT_STATUS = 3
 
 
 @dataclass
@@ -126,7 +125,7 @@ def main(settings: dict[str, Any]) -> None:
     violations = agreement.list_exceeded_thresholds(agreements, asdict(config.fail_if))
     if violations:
         print("\n".join(violations))
-        sys.exit(THRESHOLD_EXIT_STATUS)
+        sys.exit(REJECTED_STATUS)
 
 
 if __name__ == "__main__":

@@ -28,6 +28,7 @@ from omegaconf import MISSING
 from pixel_quorum.audits.repair.options import RepairOptions
 from pixel_quorum.core.components.limits import between, one_of, setting
 from pixel_quorum.core.components.options import read_options
+from pixel_quorum.core.system.exit_statuses import REJECTED_STATUS, UNDECIDED_STATUS
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import (
     WRITABLE_DIRECTORY,
@@ -35,9 +36,6 @@ from pixel_quorum.runtime.config.schema import (
     LockConfig,
     TrackingConfig,
 )
-
-REFUSED_EXIT_STATUS = 3
-UNDECIDED_EXIT_STATUS = 4
 
 
 @dataclass
@@ -82,9 +80,9 @@ def main(settings: dict[str, Any]) -> None:
     tracking.log_repair(settings, result.fingerprint, result.numbers | texts)
     print(f"\n{result.format_screen()}\n\nreport: {report_path}")
     if result.status == "refused":
-        sys.exit(REFUSED_EXIT_STATUS)
+        sys.exit(REJECTED_STATUS)
     if result.decision == "undecided":
-        sys.exit(UNDECIDED_EXIT_STATUS)
+        sys.exit(UNDECIDED_STATUS)
 
 
 if __name__ == "__main__":

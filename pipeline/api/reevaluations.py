@@ -5,12 +5,13 @@ from collections.abc import Sequence
 from typing import Any
 
 from ..core.storage import Storage
+from ..core.system.exit_statuses import VERDICT_STATUSES
 from ..errors import UsageError
 from .audits import AuditResult
 from .commands import check_settings, format_list, run_command
 from .stored_runs import locate_run
 
-OUTCOME_STATUSES = (0, 3, 4)
+OUTCOME_STATUSES = (0, *VERDICT_STATUSES)
 """The exit statuses with which the command has written a verdict."""
 
 

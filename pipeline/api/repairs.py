@@ -12,6 +12,7 @@ from ..audits.repair.result import REPAIRS_DIRECTORY, RepairResult
 from ..audits.repair.source import FindingsSource
 from ..audits.verdict.results import Verdict
 from ..core.storage import RunDir, Storage
+from ..core.system.exit_statuses import VERDICT_STATUSES
 from ..core.system.torch_state import seed_host_generator
 from ..errors import UsageError
 from ..models.loading import set_training_mode
@@ -29,7 +30,7 @@ from .findings import load_findings
 from .stored_runs import locate_run
 from .transforms import Transform
 
-OUTCOME_STATUSES = (0, 3, 4)
+OUTCOME_STATUSES = (0, *VERDICT_STATUSES)
 """The exit statuses with which the command has written a report."""
 
 

@@ -152,8 +152,8 @@ def write_report(
 
     def format_answer(summaries: Sequence[StudySummary]) -> str:
         (summary,) = summaries
-        # The headline is for one cell, and a finding on interactions already counts the patches.
-        is_needless = len(cells) > 1 or ("interactions/findings" in summary.texts and not prefix)
+        # The headline is for one cell.
+        is_needless = len(cells) > 1 or (summary.terminal_text_has_answer and not prefix)
         headline = "" if is_needless else summary.texts.get("answer", "")
         if prefix:
             headline = prefix + (headline or "The report covers the images that are finished.")

@@ -111,6 +111,7 @@ def summarize_curves(
         name="summary",
         rows=[group.summary for group in aggregate.groups],
         terminal_text=format_main_result(views),
+        terminal_text_has_answer=bool(aggregate.savings),  # Their findings count the patches too.
         tables=files,
         subject=subject,
         caveats=list_image_warnings(aggregate),

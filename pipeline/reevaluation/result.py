@@ -12,6 +12,7 @@ from ..analysis.report.metric_tables import build_metric_comparison
 from ..analysis.report.tables import Table, format_number
 from ..analysis.statistics.class_metrics import MetricRecord
 from ..core.storage import Storage
+from ..core.system.exit_statuses import REJECTED_STATUS, UNDECIDED_STATUS
 from ..core.system.markdown_text import escape_markdown
 from .accuracy import ACCURACY, CLASS_ACCURACY, METRIC, NO_LABELS_NOTE
 from .baselines import Baseline
@@ -38,7 +39,7 @@ MAX_ADVISED_IMAGES = 50_000
 FLIPS_NOTE = "By default, only unlabelled images count as flips."
 MAX_PRINTED_NOTES = 6
 MAX_PRINTED_IMAGES = 2
-EXIT_STATUSES = {PASS: 0, REGRESSION: 3, INCONCLUSIVE: 4}
+EXIT_STATUSES = {PASS: 0, REGRESSION: REJECTED_STATUS, INCONCLUSIVE: UNDECIDED_STATUS}
 
 
 class Summary(NamedTuple):

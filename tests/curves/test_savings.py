@@ -21,6 +21,7 @@ from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 OPTIONS = {"grid": 5, "resamples": 5}
 SEARCH = {"methods": {"moxi": {"_target_": "pixel_quorum.attribution.methods.fast.Fast"}}}
+RISE = {"_target_": "pixel_quorum.attribution.methods.rise.Rise"}
 
 
 def unwrap(text):
@@ -106,6 +107,15 @@ def test_the_finding_equals_a_plain_computation_and_names_what_it_leaves_out(tmp
     (chart,) = (x for x in study.charts if x.name == f"{objective}_interactions")
     shares = [[np.mean(x_n <= 49 * x) for x in chart.x_G] for x_n in counted.T]
     np.testing.assert_allclose([band.mean_G for band in chart.lines.values()], shares)
+
+
+def test_only_a_finding_on_interactions_replaces_the_headline(tmp_path):
+    assert summarize(tmp_path / "a", make_part(draw_pairs(5))).terminal_text_has_answer
+    heatmap = (
+        [make_curve_row("0", "f", "rise")],
+        make_provenance("f", "rise", methods={"rise": RISE}),
+    )
+    assert not summarize(tmp_path / "b", heatmap).terminal_text_has_answer
 
 
 def test_three_failed_searches_neither_make_nor_move_the_finding(tmp_path):

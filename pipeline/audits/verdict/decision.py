@@ -6,6 +6,7 @@ from typing import Literal, get_args
 
 from ...analysis.statistics.units import ImageName
 from ...core.system.counts import format_count
+from ...core.system.exit_statuses import REJECTED_STATUS, UNDECIDED_STATUS
 from ...errors import UsageError
 from .checks.base import Check, CheckResult, Problem, Question, Severity
 from .checks.failure_groups import FailureGroups
@@ -21,7 +22,12 @@ BLOCKING_REASONS: dict[Question, str] = {
     "requirements": "it misses your requirements",
     "risks": "it has a serious problem",
 }
-EXIT_STATUSES: dict[Decision, int] = {"clear": 0, "risks": 0, "blocked": 3, "undecided": 4}
+EXIT_STATUSES: dict[Decision, int] = {
+    "clear": 0,
+    "risks": 0,
+    "blocked": REJECTED_STATUS,
+    "undecided": UNDECIDED_STATUS,
+}
 """They apply to an audit with requirements. Any other audit is a report, and has the status 0."""
 
 

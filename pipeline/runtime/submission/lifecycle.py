@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TypeVar
 
+from ...core.system.exit_statuses import VERDICT_STATUSES
 from ...core.system.retry import call_with_retries
 from ...errors import RunError, UsageError
 from .backend import Backend, Job, Log, State
@@ -168,7 +169,7 @@ def format_state(id: str, state: State) -> str:
     """Describe a submission in one line, such as `<id>: failed, exit status 1: <message>`."""
     code = "" if state.code is None else f", exit status {state.code}"
     message = f": {state.message}" if state.message else ""
-    has_verdict = state.phase == "failed" and state.code in (3, 4)
+    has_verdict = state.phase == "failed" and state.code in VERDICT_STATUSES
     return f"{id}: {'finished with a verdict' if has_verdict else state.phase}{code}{message}"
 
 

@@ -6,6 +6,8 @@ import shlex
 from pathlib import Path
 from typing import Any
 
+from ...core.system.exit_statuses import VERDICT_STATUSES
+
 
 def render_template(template: str, **values: Any) -> str:
     """Fill in a template of this package. A missing variable is an error.
@@ -23,7 +25,7 @@ def render_template(template: str, **values: Any) -> str:
         keep_trailing_newline=True,
     )
     environment.filters |= {"json": _format_json, "sh": lambda value: shlex.quote(str(value))}
-    return environment.get_template(template).render(**values)
+    return environment.get_template(template).render(**values, verdict_statuses=VERDICT_STATUSES)
 
 
 def _format_json(value: Any) -> str:

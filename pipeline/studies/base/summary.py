@@ -117,6 +117,7 @@ class StudySummary:
         subject: A sentence on the models and the data, for the caption of a sweep's table.
         caveats: Sentences on what a reader would not expect of the images.
         failures: The line on the failed rows, if the study has already read them.
+        terminal_text_has_answer: Whether `terminal_text` already says what the text `answer` says.
     """
 
     run: RunDir
@@ -141,6 +142,7 @@ class StudySummary:
     subject: str = ""
     caveats: Sequence[str] = ()
     failures: str | None = None
+    terminal_text_has_answer: bool = False
 
     @property
     def anonymous_numbers(self) -> dict[str, float]:

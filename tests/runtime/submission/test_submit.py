@@ -20,6 +20,7 @@ from hypothesis import strategies as st
 from omegaconf import OmegaConf
 
 from pixel_quorum.core.components import build_component
+from pixel_quorum.core.system.exit_statuses import VERDICT_STATUSES
 from pixel_quorum.core.system.ray_token import read_ray_token
 from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.jobs import submit
@@ -371,6 +372,14 @@ def test_only_failed_or_explicitly_repeated_jobs_get_a_new_submission():
     assert "x-2: A job with the same settings and code is already running." in messages
     assert submit_with_states(x=succeeded) == ("x", [])
     assert submit_with_states(x=succeeded, again=True) == ("x-2", ["x-2"])
+
+
+def test_only_the_statuses_of_verdicts_are_not_called_failures():
+    lines = {
+        code: lifecycle.format_state("x", State(phase="failed", code=code)) for code in range(9)
+    }
+    verdicts = tuple(code for code, line in lines.items() if "finished with a verdict" in line)
+    assert verdicts == VERDICT_STATUSES == (3, 4)
 
 
 def test_waiting_for_a_failed_job_shows_its_last_lines_and_status():
