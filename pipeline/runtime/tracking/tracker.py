@@ -61,7 +61,7 @@ def open_tracker(
 
     The mode must not be "disabled", and the caller must close the run.
     """
-    # If its service starts too late, as in a suspended job, W&B never releases its global lock.
+    # The abandoned thread may hold a lock that a new run would wait for.
     if has_hanging_watcher():
         raise RunError("The tracker still does not respond. Log them with pixel-quorum aggregate.")
     if options.mode == "tensorboard":

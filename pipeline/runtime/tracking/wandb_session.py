@@ -6,14 +6,21 @@ W&B is imported late, so that a command without W&B does not load it.
 import os
 import sys
 import tempfile
+import threading
 from collections.abc import Iterator
+from concurrent.futures import Future, wait
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
+
+from ...errors import RunError
 
 SERVICE_VARIABLE = "WANDB_SERVICE"
 """W&B sets this variable while its service process runs."""
 _CALLERS_SERVICES: list[str | None] = []
 """For each command that runs in a caller's process, the service that the caller had, if any."""
+SETUP_MARGIN_S = 30.0
+"""How much longer the start of a session may take than W&B itself waits for its service."""
+_ABANDONED_SETUPS: list[Future] = []
 
 
 @contextmanager
@@ -51,9 +58,7 @@ def shut_down_service() -> bool:
 @contextmanager
 def override_settings(**values: Any) -> Iterator[None]:
     """Change some settings of W&B's session during a block."""
-    import wandb
-
-    settings = wandb.setup().settings
+    settings = _start_session().settings
     with ExitStack() as undo:
         for name, value in values.items():
             undo.callback(setattr, settings, name, getattr(settings, name))
@@ -68,3 +73,28 @@ def hide_agent() -> Iterator[None]:
         no_parameters.write(b"{}")
         with override_settings(sweep_id=None, sweep_param_path=no_parameters.name, launch=False):
             yield
+
+
+def _start_session() -> Any:
+    """Return `wandb.setup()`, or raise `RunError` if that call hangs or an earlier call still does.
+
+    If its service fails or starts too late, the call waits for ever for a lock that it holds
+    itself. It therefore runs in a thread that can be abandoned.
+    """
+    import wandb
+
+    session: Future = Future()
+
+    def set_up() -> None:
+        try:
+            session.set_result(wandb.setup())
+        except BaseException as error:
+            session.set_exception(error)
+
+    if all(setup.done() for setup in _ABANDONED_SETUPS):
+        timeout_s = float(os.environ.get("WANDB__SERVICE_WAIT") or 30) + SETUP_MARGIN_S
+        threading.Thread(target=set_up, name="wandb", daemon=True).start()
+        if wait([session], timeout_s).done:
+            return session.result()
+        _ABANDONED_SETUPS.append(session)
+    raise RunError("W&B's service has not started. Set WANDB__SERVICE_WAIT to wait more seconds.")
