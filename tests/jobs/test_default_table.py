@@ -205,6 +205,9 @@ def test_a_sweep_marks_only_the_imputed_curves():
     assert "textbf" not in own and "textbf" in imputed
     standings = pq.read_table("run/standings.parquet")
     assert set(standings["curve_masking"].to_pylist()) == {"linear_imputation"}
+    caption = " ".join(Path("run/tables/results.txt").read_text().split())
+    assert caption.count("It has not been computed.") == 2 and "There is no" not in caption
+    assert caption.count(", black; ") >= 2  # Commas would not separate these names.
 
 
 def test_stored_orders_are_scored_with_the_default_metrics():

@@ -522,7 +522,8 @@ def _explain_gap(
     reason = inapplicable.get(column.metric, {}).get(method, "").partition(". ")[0]
     reason = reason.replace(f"but {method} ", "but the method ")
     is_requested = column.settings and method in column.settings.stored.fingerprints
-    if not reason and is_requested and column.objective:
+    has_variant = any(summary["method"] == method for summary in column.summaries)
+    if not reason and is_requested and not has_variant and column.objective:
         reason = f"There is no {column.objective} order."
     return GridCell(reason=reason or "It has not been computed.")
 

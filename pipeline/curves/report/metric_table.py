@@ -159,7 +159,8 @@ class MetricTable:
                     names_by_note.setdefault((title, note), []).append(self.name_method(method))
         headings_by_note: dict[tuple[str, str], list[str]] = {}
         for (heading, note), names in names_by_note.items():
-            subject = "All methods" if len(names) == len(self.grid.methods) else ", ".join(names)
+            listed = ("; " if any("," in name for name in names) else ", ").join(names)
+            subject = "All methods" if len(names) == len(self.grid.methods) else listed
             headings_by_note.setdefault((subject, note), []).append(heading)
         notes = [
             f"{subject} in {'; '.join(heads)}: {note}"
