@@ -17,6 +17,7 @@ from ...core.system.credentials import redact_secrets
 from ...core.system.failures import format_failure_reasons, group_failure_reasons
 from ...core.system.progress_bars import open_progress_bar
 from ...errors import UsageError
+from .errors import RunStoppedError
 from .progress_marker import mark_progress
 from .rate import RateEstimator
 from .status import Status
@@ -204,12 +205,13 @@ def _list_milestones(status: Status) -> tuple[bool, ...]:
 def _classify_end(status: Status, error: BaseException | None) -> str:
     """Return the final state for progress.json: `finished`, `stopped` or `failed`.
 
-    A run is `stopped` if images are left without an error, or after an interrupt, an exit or a
-    `UsageError`. Any other exception makes it `failed`.
+    A run is `stopped` if images are left without an error, or after a signal, the time limit,
+    an exit or a `UsageError`. Any other exception makes it `failed`.
     """
     if error is None:
         return "finished" if status.done >= status.images else "stopped"
-    return "stopped" if isinstance(error, KeyboardInterrupt | SystemExit | UsageError) else "failed"
+    is_stop = isinstance(error, KeyboardInterrupt | SystemExit | RunStoppedError | UsageError)
+    return "stopped" if is_stop else "failed"
 
 
 def _compute_percent(status: Status) -> int:

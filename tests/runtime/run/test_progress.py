@@ -11,6 +11,7 @@ from pixel_quorum.core.system.failures import (
     group_failure_reasons,
 )
 from pixel_quorum.inference.engine import Counters
+from pixel_quorum.runtime.run.errors import RunStoppedError
 from pixel_quorum.runtime.run.progress import Progress, format_duration_range
 from pixel_quorum.runtime.run.progress_marker import PROGRESS_MARKER_VARIABLE
 from pixel_quorum.runtime.run.rate import RateEstimator
@@ -186,7 +187,8 @@ def test_progress_file_records_current_status(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("error", "state"), [(RuntimeError, "failed"), (KeyboardInterrupt, "stopped")]
+    ("error", "state"),
+    [(RuntimeError, "failed"), (KeyboardInterrupt, "stopped"), (RunStoppedError, "stopped")],
 )
 def test_progress_file_records_failure_or_interruption(error, state, tmp_path):
     run = SimulatedRun(str(tmp_path))
