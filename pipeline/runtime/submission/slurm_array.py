@@ -69,10 +69,13 @@ def combine_states(tasks: Sequence[State], last_job: State) -> State:
     indices: dict[str, list[int]] = {}
     for index, task in enumerate(tasks):
         indices.setdefault(task.phase, []).append(index)
-    phases = "; ".join(f"{format_indices(indices[phase])} {phase}" for phase in indices)
+    phases = "; ".join(
+        f"task{'s' * (len(own) > 1)} {format_indices(own)} {phase}"
+        for phase, own in indices.items()
+    )
     phase = next(name for name in ("running", "pending", "failed", "stopped") if name in indices)
     missing = indices.get("failed") or indices.get("stopped")
-    sentences = [f"Tasks: {phases}."]
+    sentences = [f"{phases.capitalize()}."]
     culprit = (missing or indices[phase])[0]
     if tasks[culprit].message:
         sentences.append(f"Task {culprit}: {tasks[culprit].message}")

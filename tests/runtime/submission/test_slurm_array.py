@@ -64,7 +64,7 @@ def wait_for_empty_queue() -> None:
 def test_only_the_failed_task_or_last_job_is_submitted_again(scheduler, capsys):
     Path("fail-2").touch()
     state = wait(scheduler, submit(scheduler))
-    assert state.exit_status == 1 and "0-1,3 succeeded; 2 failed" in state.message
+    assert state.exit_status == 1 and "Tasks 0-1,3 succeeded; task 2 failed" in state.message
     assert "  broken" in capsys.readouterr().out
     wait_for_empty_queue()
     assert "join" not in list_starts()
@@ -109,7 +109,7 @@ def test_a_stop_ends_all_jobs_and_changed_inputs_repeat_all_tasks(scheduler):
     submit(scheduler)
     wait_until(lambda: list_starts() == ["0", "1", "2"])
     state = lifecycle.stop_job(replace(scheduler, tasks=1), "x", poll_s=0.5, log=print)
-    assert state.phase == "stopped" and "0 succeeded; 1-3 stopped" in state.message
+    assert state.phase == "stopped" and "Task 0 succeeded; tasks 1-3 stopped" in state.message
     assert "drained" in scheduler.read_logs("x")["task 2: "]
     wait_for_empty_queue()
     for index in "12":
@@ -181,7 +181,7 @@ def test_an_interrupted_array_on_s3_gives_the_table_of_a_local_run(guide_table, 
     wait_for_first_image(3)  # The last task has the number of the whole array.
     run_into_time_limit(f"{array}_3")
     wait_for_empty_queue()
-    assert "0 stopped; 1-3 succeeded" in run("--status", status=1)
+    assert "Task 0 stopped; tasks 1-3 succeeded" in run("--status", status=1)
     assert "stopped by SIGTERM" in (folder / "tasks/3/log").read_text()
     assert store.ls("bucket/all") == ["bucket/all/tasks"]
 
