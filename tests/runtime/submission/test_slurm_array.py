@@ -87,7 +87,7 @@ def test_a_cancelled_task_is_replaced_while_the_others_run_or_wait(scheduler):
         submit(replace(scheduler, tasks=2))
     assert submit(scheduler) == "x-2"
     Path("hold-1").unlink()
-    wait_until(lambda: "0 running; 1-3 succeeded" in scheduler.get_state("x-2").message)
+    wait_until(lambda: "0 running; tasks 1-3 succeeded" in scheduler.get_state("x-2").message)
     assert "Dependency" in subprocess.check_output(["squeue", "--name=x-2"], text=True)
     Path("hold-0").unlink()
     assert wait(scheduler, "x-2").phase == "succeeded" and list_starts() == [*"0123", "join"]
@@ -98,7 +98,10 @@ def test_a_throttled_array_leaves_a_core_idle(scheduler):
     submit(replace(scheduler, max_running=1))
     wait_until(list_starts)
     wait_until(lambda: b"JobArrayTaskLimit" in subprocess.check_output(["squeue", "--format=%r"]))
-    assert list_starts() == ["0"] and "0 running; 1-3 pending" in scheduler.get_state("x").message
+    assert (
+        list_starts() == ["0"]
+        and "0 running; tasks 1-3 pending" in scheduler.get_state("x").message
+    )
     Path("hold-0").unlink()
     assert wait(scheduler, "x").phase == "succeeded" and list_starts() == [*"0123", "join"]
 
