@@ -139,7 +139,7 @@ PART_FOLDERS = ("masking", "methods", "players", "score")
 CLASS_COMMENT = "The class of this part."
 """The meaning of a nested component that has no comment of its own."""
 
-DIRECTIVES = ("# jobs:", "# Column title:", "# Advice for ")
+DIRECTIVES = ("# jobs:", "# Column title:")
 """Comments that are written for the program."""
 
 LINE = re.compile(r"^( *)([\w@.]+):(?: +(.*?))??(?: +# (.*))?$")

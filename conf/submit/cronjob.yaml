@@ -11,5 +11,3 @@ claim: null  # A PersistentVolumeClaim to mount at /data.
 secret: null  # A Secret whose keys become environment variables, such as storage credentials and WANDB_API_KEY.
 node_selector: {}  # The labels that a node must have to run the pods.
 deadline_s: 21600  # The seconds after which a run is ended.
-
-# Advice for submit.schedule: Only submit=cronjob, for Kubernetes, has a schedule. Elsewhere, put the submit command into your crontab, as in docs/clusters.md#on-a-schedule.

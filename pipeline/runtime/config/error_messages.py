@@ -58,8 +58,11 @@ def explain_unknown_setting(key: str, settings: Mapping[str, Any], plus: str = "
 
     `plus` is "+" if the user wrote the key with that prefix.
     """
-    if advice := _read_preset_advice(key):
-        return UsageError(f"{plus}{key}: {advice}")
+    if key == "submit.schedule":
+        return UsageError(
+            f"{plus}{key}: Only submit=cronjob, for Kubernetes, has a schedule. Elsewhere, put the "
+            "submit command into your crontab, as in docs/clusters.md#on-a-schedule."
+        )
     prefix = ""
     node = settings
     names = key.split(".")
@@ -84,14 +87,6 @@ def explain_unknown_setting(key: str, settings: Mapping[str, Any], plus: str = "
         return UsageError(f"{plus}{key}: There is no such setting. Use {alternatives}.")
     suggestion = suggest_names(unknown_name, valid_names)
     return UsageError(f"{plus}{prefix}{unknown_name}: There is no such setting. {suggestion}")
-
-
-def _read_preset_advice(key: str) -> str:
-    """Read the comment `# Advice for <key>: ...` of a preset whose setting the others lack."""
-    presets = (x for x in CONF_DIR.glob("*/*.yaml") if key.startswith(f"{x.parent.name}."))
-    text = "\n".join(map(read_text, presets))
-    match = re.search(rf"^# Advice for {re.escape(key)}: (.+)$", text, re.M)
-    return match[1] if match else ""
 
 
 def _explain_single_value(key: str, parent: str) -> UsageError:

@@ -166,7 +166,7 @@ def _read_preset(config_path: str) -> tuple[list[str], list[str]]:
     """Return a file's unindented comments, and its settings without `defaults` and `_target_`.
 
     Both are lists of lines, with the defaults of component classes filled in. Blank lines and the
-    comments `# jobs:`, `# Column title:` and `# Advice for` are dropped.
+    comments `# jobs:` and `# Column title:` are dropped.
     """
     comments: list[str] = []
     lines: list[str] = []
@@ -175,7 +175,7 @@ def _read_preset(config_path: str) -> tuple[list[str], list[str]]:
         if match := re.match(r"(\w+):", line):
             current_key = match[1]
         if line.startswith("#"):
-            if not line.startswith(("# jobs:", "# Column title:", "# Advice for ")):
+            if not line.startswith(("# jobs:", "# Column title:")):
                 comments.append(line)
         elif line.strip() and current_key != "defaults" and "_target_:" not in line:
             lines.append(line)

@@ -44,7 +44,6 @@ from pixel_quorum.jobs.__main__ import main as run_program
 from pixel_quorum.runtime.config import (
     CONF_DIR,
     Command,
-    error_messages,
     help_text,
     history,
     record_command,
@@ -121,14 +120,6 @@ def test_invalid_override_gives_one_line_error(override, message):
         compose_settings(override)
     assert message in str(caught.value) and "\n" not in str(caught.value)
     assert "undesirable_tables" not in str(caught.value)
-
-
-def test_a_preset_gives_the_advice_for_a_setting_that_others_lack(tmp_path, monkeypatch):
-    (tmp_path / "masking").mkdir()
-    (tmp_path / "masking/blur.yaml").write_text("sigma: 5\n# Advice for masking.sigma: Use blur.\n")
-    monkeypatch.setattr(error_messages, "CONF_DIR", tmp_path)
-    error = error_messages.explain_unknown_setting("masking.sigma", {"masking": {}})
-    assert str(error) == "masking.sigma: Use blur."
 
 
 def test_aggregate_says_that_it_has_no_workers():
