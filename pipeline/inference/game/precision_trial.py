@@ -20,9 +20,13 @@ MAX_ROUNDS = 4
 MAX_TIMING_S = 5.0
 """No further round begins after this time, except for the second round of a GPU."""
 MAX_MEAN_CHANGE = 0.012
-"""A model drifts if its probability changes by more on average. For a scalar output, it is a
-fraction of the range. In bf16, ResNets and ViTs measure 0.002 to 0.008, and their mean AUCs move
-far less. MobileNetV3-Small measures 0.018 or more, and an image's AUC can then change by 0.1."""
+"""A model drifts if its probability changes by more on average. For a scalar output, all limits are
+fractions of the range. In bf16, MobileNetV3-Small measures 0.017 to 0.041 on eight images, and an
+image's AUC can then change by 0.1. ResNet-18 and ViT-T measure less than 0.005."""
+SMALL_MEDIAN_CHANGE = 0.003
+MAX_MEAN_OF_RARE_CHANGES = 0.025
+"""The limit if the median change is small, so that a few passes determine the mean. ResNet-50 has
+means from 0.005 to 0.018, but medians near 0.001. Those of MobileNetV3-Small are near 0.01."""
 FORMAT_NAMES = {torch.bfloat16: "bf16", torch.float16: "fp16"}
 
 
@@ -35,6 +39,7 @@ class PrecisionTrial(NamedTuple):
         mean_change: The mean absolute change of the explained probability, or of a scalar output.
             It is not finite if the model overflows.
         largest_change: The largest such change.
+        median_change: The median of these changes.
         scalar_range: The range of a scalar output in fp32, or None for a classifier.
         speedup: The device time in fp32, divided by that in mixed precision.
     """
@@ -43,6 +48,7 @@ class PrecisionTrial(NamedTuple):
     n_passes: int
     mean_change: float
     largest_change: float
+    median_change: float
     scalar_range: float | None = None
     speedup: float = 1.0
 
@@ -58,7 +64,9 @@ class PrecisionTrial(NamedTuple):
         """Return a sentence that says why the model needs fp32, or an empty text."""
         if not math.isfinite(self.mean_change):
             return f"The model overflows in {self.format} on masked images of these data."
-        limit = MAX_MEAN_CHANGE * (1 if self.scalar_range is None else self.scalar_range)
+        scale = 1 if self.scalar_range is None else self.scalar_range
+        is_rare = self.median_change <= SMALL_MEDIAN_CHANGE * scale
+        limit = (MAX_MEAN_OF_RARE_CHANGES if is_rare else MAX_MEAN_CHANGE) * scale
         if self.mean_change <= limit:
             return ""
         return (
@@ -102,13 +110,15 @@ def _run_round(sample: PassSample, n_rows: int) -> tuple[PrecisionTrial, float, 
     try:
         mixed = sample.time_passes(n_rows, model)
     except UsageError:  # An output is NaN, which it was not in fp32.
-        return PrecisionTrial(name, 0, math.inf, math.inf), full.seconds_per_forward, math.inf
+        trial = PrecisionTrial(name, 0, math.inf, math.inf, math.inf)
+        return trial, full.seconds_per_forward, math.inf
     full_C, mixed_C = _read_explained_output(full), _read_explained_output(mixed)
     change_C = (mixed_C - full_C).abs()
     # Workers that agree in two digits store equal metadata with their rows.
-    mean, largest = (float(f"{x:.2g}") for x in (change_C.mean(), change_C.max()))
+    changes = (change_C.mean(), change_C.max(), change_C.median())
+    mean, largest, median = (float(f"{x:.2g}") for x in changes)
     scalar_range = float(full_C.max() - full_C.min()) if model.output == "scalar" else None
-    trial = PrecisionTrial(name, len(change_C), mean, largest, scalar_range)
+    trial = PrecisionTrial(name, len(change_C), mean, largest, median, scalar_range)
     return trial, full.seconds_per_forward, mixed.seconds_per_forward
 
 

@@ -184,12 +184,17 @@ def test_a_model_that_needs_fp32_is_refused_before_any_row(
 
 
 @pytest.mark.parametrize(
-    ("mean_change", "largest_change", "drifts"),
-    [(0.0081, 0.083, False), (0.018, 0.22, True)],
-    ids=["ResNet-50", "MobileNetV3-Small"],
+    ("mean_change", "median_change", "drifts"),
+    [
+        pytest.param(0.0054, 0.0001, False, id="ResNet-50"),
+        pytest.param(0.018, 0.0007, False, id="ResNet-50 on undecided images"),
+        pytest.param(0.017, 0.0047, True, id="MobileNetV3-Small"),
+        pytest.param(0.006, 0.005, False, id="small changes of all passes"),
+        pytest.param(0.03, 0.0, True, id="large changes of a few passes"),
+    ],
 )
-def test_the_limit_separates_the_changes_of_real_models(mean_change, largest_change, drifts):
-    trial = PrecisionTrial("bf16", 128, mean_change, largest_change)
+def test_the_limits_separate_the_changes_of_real_models(mean_change, median_change, drifts):
+    trial = PrecisionTrial("bf16", 128, mean_change, 0.2, median_change)
     assert ("drifts" in trial.describe_problem()) == drifts
 
 

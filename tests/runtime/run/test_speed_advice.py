@@ -109,7 +109,9 @@ def test_a_failed_trial_does_not_end_the_run(arguments, tmp_path, capsys, monkey
 
 
 def test_neither_a_small_gain_nor_a_drift_is_advised():
-    trial = precision_trial.PrecisionTrial("fp16", 128, 0.001, 0.002, scalar_range=1, speedup=1.08)
+    trial = precision_trial.PrecisionTrial(
+        "fp16", 128, 0.001, 0.002, 0.001, scalar_range=1, speedup=1.08
+    )
     assert speed_advice.describe_trial(trial) == (
         "engine.precision=mixed would make the forward passes 1.1 times as fast, which is not "
         "worth it. In a trial, fp16 changed the output of 128 masked images by 0.001 on average, "
