@@ -1,0 +1,86 @@
+"""What the release ded340ed has stored opens whole, gives the same means and is not recomputed.
+
+The archive holds the inputs of d8debf47's archive, and the results of the commands in `write_runs`.
+"""
+
+from pathlib import Path
+
+import pyarrow.parquet as pq
+import pytest
+
+import pixel_quorum
+from tests.migrations.test_release_448260c6 import (
+    AUDIT,
+    NETWORK,
+    REEVALUATE,
+    TIMM_NETWORK,
+    read_files,
+    read_quantities,
+)
+from tests.support.commands import run_job_inline
+from tests.support.releases import assert_has_numbers, read_row_files, unpack_release
+
+pytestmark = pytest.mark.usefixtures("one_thread")
+COMMANDS = {
+    "recommended": (*NETWORK, "methods=[moxi_fast,mine.py:ours,random_0]", "metrics=[recommended]"),
+    "mixed": (*TIMM_NETWORK, "metrics=[regions,imputed]", "engine.precision=mixed"),
+    "sweep": ("-m", *NETWORK, "methods=[saliency]", "masking=zero,blur", "curve_points=3"),
+}
+CHECK = (*REEVALUATE, "baseline=recommended", "out=checks", "model.weights=pets.pth")
+
+
+def write_runs():
+    for command in (
+        *(("run", *COMMANDS[out], f"out={out}") for out in COMMANDS),
+        ("reevaluate", "promote=true", "baseline=recommended", "out=recommended"),
+        CHECK,
+        AUDIT,
+    ):
+        assert run_job_inline(*command) == 0
+
+
+@pytest.fixture(autouse=True)
+def stored_runs(without_report):
+    with unpack_release("ded340ed"):
+        yield
+
+
+@pytest.mark.parametrize("out", COMMANDS)
+def test_the_rows_give_the_stored_numbers_without_a_change_to_any_file(out):
+    files = read_files()
+    result = pixel_quorum.load_comparison(out)
+    assert result.rows.num_rows == pq.read_table(f"{out}/results").num_rows
+    assert_has_numbers(result.aucs, pq.read_table(f"{out}/summary.parquet"))
+    assert run_job_inline("verify", f"out={out}") == 0
+    assert read_files() == files
+
+
+@pytest.mark.parametrize("out", COMMANDS)
+def test_the_same_command_computes_nothing(out):
+    files = read_row_files(out)
+    assert files
+    assert run_job_inline("run", *COMMANDS[out], f"out={out}") == 0
+    assert read_row_files(out) == files
+
+
+def test_the_stored_regression_check_keeps_its_rows_and_its_quantities():
+    files, stored = read_row_files("checks"), read_quantities("checks")
+    assert files and stored
+    Path("checks/verdict.json").unlink()
+    assert run_job_inline(*CHECK) == 0
+    assert read_row_files("checks") == files
+    repeated = read_quantities("checks")
+    assert repeated.keys() == stored.keys()
+    for title, quantity in stored.items():
+        assert repeated[title] == pytest.approx(quantity, abs=1e-6)
+
+
+def test_the_same_audit_keeps_its_rows_and_its_verdict():
+    def read_rows():
+        return {path: path.read_bytes() for path in Path("audit").glob("*/*.parquet")}
+
+    rows, stored = read_rows(), pq.read_table("audit/audit.parquet")
+    assert rows
+    assert run_job_inline(*AUDIT) == 0
+    assert read_rows() == rows
+    assert pq.read_table("audit/audit.parquet") == stored
