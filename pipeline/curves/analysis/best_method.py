@@ -19,7 +19,7 @@ from .subject import format_image_range
 MAX_NAMED_METHODS = 3
 """A sentence names up to this many beaten methods. For more methods it gives only their number."""
 MAX_EXTRAPOLATION = 10
-"""A lead that needs more than this multiple of its images is too uncertain to give a number."""
+"""An estimate of further images is not shown if it exceeds this multiple of the images so far."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -190,13 +190,17 @@ def find_best_methods(
 
 
 def format_more_images(count: int | None, n_images: int) -> str:
-    """Return the table cell for an estimated number of further images."""
+    """Format how many more images would make a difference significant, or "-" if unknown."""
     rounded = round_more_images(count, n_images)
     return "-" if rounded is None else f"{rounded:,}"
 
 
 def round_more_images(count: int | None, n_images: int) -> int | None:
-    """Round an estimate from `n_images` to two digits, or return None if it reaches too far."""
+    """Round the number of further images that a significant difference needs to two digits.
+
+    The result is None if `count` is unknown, or exceeds `MAX_EXTRAPOLATION` times the `n_images`
+    from which it was estimated.
+    """
     if count is None or count > MAX_EXTRAPOLATION * n_images:
         return None
     return round(count, 2 - len(str(count))) if count >= 100 else count

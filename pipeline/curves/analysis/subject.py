@@ -24,7 +24,7 @@ class Subject(NamedTuple):
     Attributes:
         selections: How the commands have chosen the images.
         caveats: What a reader would not expect of the images. `images` ends with them.
-        precision: The arithmetic of the rows, or an empty string if all are in fp32.
+        precision: A phrase such as "in mixed precision", or an empty string if all rows are fp32.
     """
 
     models: str

@@ -24,8 +24,9 @@ MAX_MEAN_CHANGE = 0.012
 fractions of the range. In bf16, MobileNetV3-Small measures 0.017 to 0.041 on eight images, and an
 image's AUC can then change by 0.1. ResNet-18 and ViT-T measure less than 0.005."""
 SMALL_MEDIAN_CHANGE = 0.003
+"""Up to this median change of the probability, most masked images count as unaffected."""
 MAX_MEAN_OF_RARE_CHANGES = 0.025
-"""The limit if the median change is small, so that a few passes determine the mean. ResNet-50 has
+"""It replaces `MAX_MEAN_CHANGE` if most masked images are unaffected. In bf16, ResNet-50 has
 means from 0.005 to 0.018, but medians near 0.001. Those of MobileNetV3-Small are near 0.01."""
 FORMAT_NAMES = {torch.bfloat16: "bf16", torch.float16: "fp16"}
 

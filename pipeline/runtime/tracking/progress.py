@@ -16,7 +16,7 @@ STOP_TIMEOUT_S = 60.0
 
 
 def has_hanging_watcher() -> bool:
-    """Return whether a thread that logs progress is still blocked after it was told to stop."""
+    """Return whether a thread that sends progress to W&B or TensorBoard has failed to stop."""
     return any(isinstance(x, ProgressWatcher) and x.was_abandoned for x in threading.enumerate())
 
 

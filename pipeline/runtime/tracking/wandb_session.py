@@ -76,10 +76,10 @@ def hide_agent() -> Iterator[None]:
 
 
 def _start_session() -> Any:
-    """Return `wandb.setup()`, or raise `RunError` if that call hangs or an earlier call still does.
+    """Start W&B with a time limit, and return its session. Raise `RunError` after a timeout.
 
-    If its service fails or starts too late, the call waits for ever for a lock that it holds
-    itself. It therefore runs in a thread that can be abandoned.
+    If W&B's background service fails or starts too late, `wandb.setup()` deadlocks. It therefore
+    runs in a thread that can be abandoned. While such a thread is blocked, calls fail at once.
     """
     import wandb
 

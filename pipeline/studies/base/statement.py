@@ -194,7 +194,7 @@ def describe_target(stored: StoredSettings, class_names: Sequence[str] = ()) -> 
 
 
 def describe_precision(precision: str) -> str:
-    """Return the arithmetic of the forward passes, as in "in mixed precision"."""
+    """Turn a value of `engine.precision` into a phrase for captions, such as "in bf16"."""
     return "in mixed precision" if precision == "mixed" else f"in {precision}"
 
 

@@ -117,7 +117,7 @@ class StudySummary:
         subject: A sentence on the models and the data, for the caption of a sweep's table.
         caveats: Sentences on what a reader would not expect of the images.
         failures: The line on the failed rows, if the study has already read them.
-        terminal_text_has_answer: Whether `terminal_text` already says what the text `answer` says.
+        terminal_text_has_answer: Whether `terminal_text` makes the headline (`answer`) needless.
     """
 
     run: RunDir
