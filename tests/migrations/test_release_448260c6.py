@@ -13,14 +13,18 @@ import pyarrow.parquet as pq
 import pytest
 from optuna.storages.journal import JournalFileBackend, JournalStorage
 
-import pixel_quorum
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
 from tests.support import pets
 from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
-from tests.support.releases import assert_has_numbers, read_row_files, unpack_release
+from tests.support.releases import (
+    assert_audit_is_repeated_unchanged,
+    assert_opens_with_stored_numbers,
+    read_row_files,
+    unpack_release,
+)
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 DATA = ("pets", "dataset.boxes=pets/boxes.csv", "label_check=skip")
@@ -83,10 +87,6 @@ def stored_runs(without_report):
         yield
 
 
-def read_files():
-    return {path: path.read_bytes() for path in Path().rglob("*") if path.is_file()}
-
-
 def read_quantities(out):
     quantities = json.loads(Path(out, "verdict.json").read_text())["quantities"]
     return {(quantity["kind"], quantity["subject"]): quantity for quantity in quantities}
@@ -94,12 +94,7 @@ def read_quantities(out):
 
 @pytest.mark.parametrize("out", [*COMMANDS, *REMOVED_FORMS])
 def test_the_rows_give_the_stored_numbers_without_a_change_to_any_file(out):
-    files = read_files()
-    result = pixel_quorum.load_comparison(out)
-    assert result.rows.num_rows == pq.read_table(f"{out}/results").num_rows
-    assert_has_numbers(result.aucs, pq.read_table(f"{out}/summary.parquet"))
-    assert run_job_inline("verify", f"out={out}") == 0
-    assert read_files() == files
+    assert_opens_with_stored_numbers(out)
 
 
 def is_replaced(row):
@@ -217,15 +212,4 @@ def test_a_new_regression_check_scores_as_its_baseline_has(baseline, weights):
 
 
 def test_the_same_audit_keeps_its_rows_and_its_verdict():
-    def read_rows():
-        return {
-            path: content
-            for path, content in read_files().items()
-            if path.match("audit/*/*.parquet")
-        }
-
-    rows, stored = read_rows(), pq.read_table("audit/audit.parquet")
-    assert rows
-    assert run_job_inline(*AUDIT) == 0
-    assert read_rows() == rows
-    assert pq.read_table("audit/audit.parquet") == stored
+    assert_audit_is_repeated_unchanged(AUDIT)

@@ -5,20 +5,22 @@ The archive holds the inputs of d8debf47's archive, and the results of the comma
 
 from pathlib import Path
 
-import pyarrow.parquet as pq
 import pytest
 
-import pixel_quorum
 from tests.migrations.test_release_448260c6 import (
     AUDIT,
     NETWORK,
     REEVALUATE,
     TIMM_NETWORK,
-    read_files,
     read_quantities,
 )
 from tests.support.commands import run_job_inline
-from tests.support.releases import assert_has_numbers, read_row_files, unpack_release
+from tests.support.releases import (
+    assert_audit_is_repeated_unchanged,
+    assert_opens_with_stored_numbers,
+    read_row_files,
+    unpack_release,
+)
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 COMMANDS = {
@@ -47,12 +49,7 @@ def stored_runs(without_report):
 
 @pytest.mark.parametrize("out", COMMANDS)
 def test_the_rows_give_the_stored_numbers_without_a_change_to_any_file(out):
-    files = read_files()
-    result = pixel_quorum.load_comparison(out)
-    assert result.rows.num_rows == pq.read_table(f"{out}/results").num_rows
-    assert_has_numbers(result.aucs, pq.read_table(f"{out}/summary.parquet"))
-    assert run_job_inline("verify", f"out={out}") == 0
-    assert read_files() == files
+    assert_opens_with_stored_numbers(out)
 
 
 @pytest.mark.parametrize("out", COMMANDS)
@@ -76,11 +73,4 @@ def test_the_stored_regression_check_keeps_its_rows_and_its_quantities():
 
 
 def test_the_same_audit_keeps_its_rows_and_its_verdict():
-    def read_rows():
-        return {path: path.read_bytes() for path in Path("audit").glob("*/*.parquet")}
-
-    rows, stored = read_rows(), pq.read_table("audit/audit.parquet")
-    assert rows
-    assert run_job_inline(*AUDIT) == 0
-    assert read_rows() == rows
-    assert pq.read_table("audit/audit.parquet") == stored
+    assert_audit_is_repeated_unchanged(AUDIT)

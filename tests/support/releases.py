@@ -6,10 +6,13 @@ from contextlib import chdir, contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
+import pyarrow.parquet as pq
 import pytest
 from filelock import FileLock
 
+import pixel_quorum
 from pixel_quorum.curves.analysis import row_values
+from tests.support.commands import run_job_inline
 from tests.support.files import DATA_FILTER
 from tests.support.processes import ROOT
 
@@ -59,3 +62,27 @@ def assert_has_numbers(summary, stored):
     before, after = list_numbers(stored), list_numbers(summary)
     assert before and len(summary) == len(stored)
     assert {key: after[key] for key in before} == approximate_stored(before)
+
+
+def read_files():
+    return {path: path.read_bytes() for path in Path().rglob("*") if path.is_file()}
+
+
+def assert_opens_with_stored_numbers(out):
+    files = read_files()
+    result = pixel_quorum.load_comparison(out)
+    assert result.rows.num_rows == pq.read_table(f"{out}/results").num_rows
+    assert_has_numbers(result.aucs, pq.read_table(f"{out}/summary.parquet"))
+    assert run_job_inline("verify", f"out={out}") == 0
+    assert read_files() == files
+
+
+def assert_audit_is_repeated_unchanged(command):
+    def read_rows():
+        return {path: path.read_bytes() for path in Path("audit").glob("*/*.parquet")}
+
+    rows, stored = read_rows(), pq.read_table("audit/audit.parquet")
+    assert rows
+    assert run_job_inline(*command) == 0
+    assert read_rows() == rows
+    assert pq.read_table("audit/audit.parquet") == stored
