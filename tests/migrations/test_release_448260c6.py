@@ -5,7 +5,6 @@ That release has written `REMOVED_FORMS` as `run ... judge=pointing judge.tolera
 `evaluate ... masking@curve_masking=blur` with the preset `moxi_beam`.
 """
 
-import json
 from pathlib import Path
 
 import optuna
@@ -22,6 +21,7 @@ from tests.support.processes import ROOT
 from tests.support.releases import (
     assert_audit_is_repeated_unchanged,
     assert_opens_with_stored_numbers,
+    read_quantities,
     read_row_files,
     unpack_release,
 )
@@ -85,11 +85,6 @@ def write_runs():
 def stored_runs(without_report):
     with unpack_release("448260c6"):
         yield
-
-
-def read_quantities(out):
-    quantities = json.loads(Path(out, "verdict.json").read_text())["quantities"]
-    return {(quantity["kind"], quantity["subject"]): quantity for quantity in quantities}
 
 
 @pytest.mark.parametrize("out", [*COMMANDS, *REMOVED_FORMS])

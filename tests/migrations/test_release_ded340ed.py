@@ -3,8 +3,6 @@
 The archive holds the inputs of d8debf47's archive, and the results of the commands in `write_runs`.
 """
 
-from pathlib import Path
-
 import pytest
 
 from tests.migrations.test_release_448260c6 import (
@@ -12,11 +10,11 @@ from tests.migrations.test_release_448260c6 import (
     NETWORK,
     REEVALUATE,
     TIMM_NETWORK,
-    read_quantities,
 )
 from tests.support.commands import run_job_inline
 from tests.support.releases import (
     assert_audit_is_repeated_unchanged,
+    assert_check_is_repeated_unchanged,
     assert_opens_with_stored_numbers,
     read_row_files,
     unpack_release,
@@ -61,15 +59,7 @@ def test_the_same_command_computes_nothing(out):
 
 
 def test_the_stored_regression_check_keeps_its_rows_and_its_quantities():
-    files, stored = read_row_files("checks"), read_quantities("checks")
-    assert files and stored
-    Path("checks/verdict.json").unlink()
-    assert run_job_inline(*CHECK) == 0
-    assert read_row_files("checks") == files
-    repeated = read_quantities("checks")
-    assert repeated.keys() == stored.keys()
-    for title, quantity in stored.items():
-        assert repeated[title] == pytest.approx(quantity, abs=1e-6)
+    assert_check_is_repeated_unchanged(CHECK, "checks")
 
 
 def test_the_same_audit_keeps_its_rows_and_its_verdict():

@@ -1,5 +1,6 @@
 """Open the run directories that earlier releases have written."""
 
+import json
 import shutil
 import tarfile
 from contextlib import chdir, contextmanager
@@ -86,3 +87,20 @@ def assert_audit_is_repeated_unchanged(command):
     assert run_job_inline(*command) == 0
     assert read_rows() == rows
     assert pq.read_table("audit/audit.parquet") == stored
+
+
+def read_quantities(out):
+    quantities = json.loads(Path(out, "verdict.json").read_text())["quantities"]
+    return {(quantity["kind"], quantity["subject"]): quantity for quantity in quantities}
+
+
+def assert_check_is_repeated_unchanged(command, out):
+    files, stored = read_row_files(out), read_quantities(out)
+    assert files and stored
+    Path(out, "verdict.json").unlink()
+    assert run_job_inline(*command) == 0
+    assert read_row_files(out) == files
+    repeated = read_quantities(out)
+    assert repeated.keys() == stored.keys()
+    for title, quantity in stored.items():
+        assert repeated[title] == pytest.approx(quantity, abs=1e-6)

@@ -1,0 +1,150 @@
+"""What the release 3525cdf3 has stored under Python 3.11 opens whole, and is not recomputed.
+
+The archive holds the inputs of d8debf47's archive, and the results of the commands in `write_runs`.
+"""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pyarrow.parquet as pq
+import pytest
+import torch
+
+import pixel_quorum
+from tests.migrations.test_release_448260c6 import (
+    AUDIT,
+    DATA,
+    NETWORK,
+    REEVALUATE,
+)
+from tests.support import pets
+from tests.support.commands import DEFAULT_METRICS, run_job_inline
+from tests.support.processes import ROOT
+from tests.support.releases import (
+    assert_audit_is_repeated_unchanged,
+    assert_check_is_repeated_unchanged,
+    assert_has_numbers,
+    assert_opens_with_stored_numbers,
+    read_quantities,
+    read_row_files,
+    unpack_release,
+)
+
+pytestmark = pytest.mark.usefixtures("one_thread")
+DEFAULT_METHODS = "moxi_fast,gradcam,random_0"
+TARS = ("tars/pets-*.tar", "label_check=skip", *pets.SETTINGS, "model.weights=pets.pth")
+COMMANDS = {
+    "default": (
+        *(*NETWORK, DEFAULT_METRICS, "dataset.limit=9"),
+        f"methods=[{DEFAULT_METHODS},mine.py:ours]",
+    ),
+    "tars_sample": (*TARS, "methods=[saliency,random_0]", "dataset.per_class=3", "dataset.seed=5"),
+    "sweep": (
+        *("-m", *NETWORK, "methods=[moxi_fast,saliency]"),
+        *("masking=zero,blur", "dataset.limit=5"),
+    ),
+}
+CHECK = (*REEVALUATE, "baseline=main", "out=nights", "model.weights=pets.pth")
+TORCHSCRIPT = (*DATA, "model=pets.pt", pets.SETTINGS[2], "methods=[moxi_fast,saliency]")
+SCRIPT = """
+import torch
+from torch import nn
+from torchvision.transforms import Compose, Normalize, ToTensor
+
+import pixel_quorum
+from tests.support import pets
+
+
+class Wrapper(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.body = pets.network()
+
+    def forward(self, images):
+        return self.body(images)
+
+
+def spread(model, images, targets):
+    return torch.stack([image.std(0) for image in images])
+
+
+network = Wrapper()
+network.body.load_state_dict(torch.load("pets.pth"))
+torch.save(network.state_dict(), "wrapper.pth")
+pixel_quorum.compare_methods(
+    network,
+    "pets",
+    methods=[spread, "saliency"],
+    metrics=["regions"],
+    transform=Compose([ToTensor(), Normalize([0.5] * 3, [0.5] * 3)]),
+    class_names=["cat", "dog"],
+    workers=0,
+    settings=["players.grid=4", "label_check=skip", "tracking=disabled"],
+    out="objects",
+)
+"""
+"""The run directory holds the bytecode of its function and of its network's class."""
+
+
+def run_script():
+    Path("script.py").write_text(f"import sys\nsys.path.append({str(ROOT)!r})\n{SCRIPT}")
+    subprocess.run([sys.executable, "script.py"], check=True)
+    Path("script.py").unlink()
+
+
+def write_runs():
+    network = pets.network()
+    network.load_state_dict(torch.load("pets.pth"))
+    torch.jit.script(network).save("pets.pt")
+    run_script()
+    for command in (
+        ("pack", "images=pets", "source=image_folder", "dataset.name=pets", "out=tars"),
+        *(("run", *COMMANDS[out], f"out={out}") for out in COMMANDS),
+        ("run", *TORCHSCRIPT, "out=torchscript"),
+        ("reevaluate", "promote=true", "baseline=main", "out=default"),
+        ("reevaluate", "promote=true", "baseline=objects", "out=objects"),
+        CHECK,
+        AUDIT,
+    ):
+        assert run_job_inline(*command) == 0
+
+
+@pytest.fixture(autouse=True)
+def stored_runs(without_report):
+    with unpack_release("3525cdf3"):
+        yield
+
+
+@pytest.mark.parametrize("out", [*COMMANDS, "torchscript", "objects"])
+def test_the_rows_give_the_stored_numbers_without_a_change_to_any_file(out):
+    assert_opens_with_stored_numbers(out)
+
+
+@pytest.mark.parametrize("out", COMMANDS)
+def test_the_same_command_computes_nothing_and_gives_the_same_means(out):
+    files, summary = read_row_files(out), pq.read_table(f"{out}/summary.parquet")
+    assert files
+    assert run_job_inline("run", *COMMANDS[out], f"out={out}") == 0
+    assert read_row_files(out) == files
+    assert_has_numbers(pixel_quorum.load_comparison(out).aucs, summary)
+
+
+def test_the_same_script_computes_nothing():
+    files = read_row_files("objects")
+    assert files
+    run_script()
+    assert read_row_files("objects") == files
+
+
+def test_the_stored_night_keeps_its_rows_and_its_quantities():
+    assert_check_is_repeated_unchanged(CHECK, "nights")
+
+
+def test_the_baseline_passes_a_new_night_with_its_own_checkpoint():
+    assert run_job_inline(*REEVALUATE, "baseline=main", "out=new", "model.weights=pets.pth") == 0
+    assert read_quantities("new").keys() == read_quantities("nights").keys()
+
+
+def test_the_same_audit_keeps_its_rows_and_its_verdict():
+    assert_audit_is_repeated_unchanged(AUDIT)
