@@ -108,7 +108,7 @@ def main(settings: dict[str, Any]) -> None:
     print(f"next: pixel-quorum aggregate {quote(f'out={run.out}')}")
 
 
-def _run_evaluations(evaluations: Mapping[str, dict[str, Any]]) -> "dict[str, Outcome]":
+def _run_evaluations(evaluations: Mapping[str, dict[str, Any]]) -> dict[str, Outcome]:
     """Run one evaluation per kind of explained model output, and return the outcomes by kind.
 
     The error that ends an evaluation early is raised at once.

@@ -51,7 +51,7 @@ def main(settings: dict[str, Any]) -> None:
                 _compact_table(run, config.rows, lock.check)
 
 
-def _compact_table(run: "RunDir", max_rows: int, check_lock: Callable[[], object]) -> None:
+def _compact_table(run: RunDir, max_rows: int, check_lock: Callable[[], object]) -> None:
     """Merge the Parquet files of one table, and print how many files and rows remain.
 
     `check_lock` is called after each rewrite, and raises an error if the lock has been lost.
@@ -68,7 +68,7 @@ def _compact_table(run: "RunDir", max_rows: int, check_lock: Callable[[], object
     )
 
 
-def count_parts_and_rows(run: "RunDir") -> tuple[int, int]:
+def count_parts_and_rows(run: RunDir) -> tuple[int, int]:
     """Count the Parquet files (parts) and the rows of one table, reading only the footers.
 
     Duplicate rows are counted too.

@@ -82,7 +82,7 @@ def main(settings: dict[str, Any]) -> None:
     print(out)
 
 
-def _print_test_results(alpha_BK: "Tensor", labels_B: "Tensor") -> None:
+def _print_test_results(alpha_BK: Tensor, labels_B: Tensor) -> None:
     """Print the accuracy, and the mean uncertainty of all, correct and wrong predictions."""
     from .training.evidential import compute_uncertainty
 

@@ -92,7 +92,7 @@ def main(settings: dict[str, Any]) -> None:
     if config.only:
         check_choices("only", config.only, styles.colours)
 
-    def save(named_figures: "Iterable[tuple[str, Figure]]") -> None:
+    def save(named_figures: Iterable[tuple[str, Figure]]) -> None:
         for name, figure in named_figures:
             for extension, content in paper.render_figure_files(figure, config.formats, config.dpi):
                 path = run.path("figures", f"{name}.{extension}")
@@ -114,7 +114,7 @@ def main(settings: dict[str, Any]) -> None:
         save(grids)
 
 
-def load_curves(run: "Storage", plugins: list[str]) -> "list[MeanCurve]":
+def load_curves(run: Storage, plugins: list[str]) -> list[MeanCurve]:
     """Read curves.parquet, and compute the estimated curves that an older file has left empty."""
     import pyarrow.compute as pc
 
@@ -139,7 +139,7 @@ def load_curves(run: "Storage", plugins: list[str]) -> "list[MeanCurve]":
     return paper.parse_mean_curves(points)
 
 
-def list_marked_curves(config: FiguresConfig, curves: "list[MeanCurve]") -> str:
+def list_marked_curves(config: FiguresConfig, curves: list[MeanCurve]) -> str:
     """Build the note on the drawn curves that sharpening a heatmap can change, if there are any."""
     from pixel_quorum.analysis.report import paper
     from pixel_quorum.core.storage.parts import find_distinct_rows
@@ -157,7 +157,7 @@ def list_marked_curves(config: FiguresConfig, curves: "list[MeanCurve]") -> str:
     return read_magnitudes_note([run], columns, config.plugins)
 
 
-def draw_grids(config: FiguresConfig, styles: "MethodStyles") -> "Iterator[tuple[str, Figure]]":
+def draw_grids(config: FiguresConfig, styles: MethodStyles) -> Iterator[tuple[str, Figure]]:
     """Draw the grids of images by methods, and print why any image is left out of them."""
     from pixel_quorum.analysis.report.file_names import slugify_distinctly
     from pixel_quorum.analysis.report.image_rows import read_image_rows
@@ -203,7 +203,7 @@ def draw_grids(config: FiguresConfig, styles: "MethodStyles") -> "Iterator[tuple
             yield f"{slug}_{name}" if len(models) > 1 else name, figure
 
 
-def draw_comparisons(config: FiguresConfig) -> "Iterator[tuple[str, Figure]]":
+def draw_comparisons(config: FiguresConfig) -> Iterator[tuple[str, Figure]]:
     """Draw the plots of the present report, and the extreme images of its comparison, if any."""
     from pixel_quorum.core.storage import Storage
     from pixel_quorum.curves.analysis.aggregate import aggregate_curves

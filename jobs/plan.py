@@ -75,7 +75,7 @@ def _print_progress(step: str) -> None:
     print(f"{step} ...", flush=True)
 
 
-def _print_cost_table(costs: Sequence["MethodCost"]) -> None:
+def _print_cost_table(costs: Sequence[MethodCost]) -> None:
     """Print one line for each method, and a line with the totals."""
     print(f"{'method':18}   forward passes  device hours peak memory     output")
     for cost in costs:
@@ -88,7 +88,7 @@ def _print_cost_table(costs: Sequence["MethodCost"]) -> None:
     print(f"{'total':18} {total_forwards:16,} {total_hours:13.3f}")
 
 
-def _print_disk_space(costs: Sequence["MethodCost"], n_images: int) -> None:
+def _print_disk_space(costs: Sequence[MethodCost], n_images: int) -> None:
     """Print the size of all rows, and of the rows of one image."""
     n_bytes = sum(cost.bytes for cost in costs)
     image_kb = n_bytes / n_images / 1e3
@@ -96,7 +96,7 @@ def _print_disk_space(costs: Sequence["MethodCost"], n_images: int) -> None:
     print(f"The rows need about {total} of disk space, or {image_kb:,.1f} kB per image.")
 
 
-def _print_caveats(costs: Sequence["MethodCost"]) -> None:
+def _print_caveats(costs: Sequence[MethodCost]) -> None:
     """Print a line for each method that ran out of time or that failed on an image."""
     for cost in costs:
         if cost.is_upper_bound:

@@ -157,7 +157,7 @@ def _prepare_photographs(folder: str, n_photographs: int) -> list[str]:
     ]
 
 
-def _pack_dataset(reader: "Reader", name: str, folder: str, samples_per_shard: int) -> list[str]:
+def _pack_dataset(reader: Reader, name: str, folder: str, samples_per_shard: int) -> list[str]:
     """Write the missing tars, and return the arguments that select them."""
     from pixel_quorum.core.storage import Storage
     from pixel_quorum.data.packing import pack_shards, plan_packing

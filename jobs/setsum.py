@@ -86,7 +86,7 @@ def main(settings: dict[str, Any]) -> None:
     report_row_counts(outcome)
 
 
-def _prepare_model_and_data(config: SetSumConfig, run: "RunDir") -> "np.ndarray":
+def _prepare_model_and_data(config: SetSumConfig, run: RunDir) -> np.ndarray:
     """Train the classifier, pack the test composites, and return their digits (n, 4)."""
     import numpy as np
 
@@ -119,7 +119,7 @@ def _prepare_model_and_data(config: SetSumConfig, run: "RunDir") -> "np.ndarray"
 
 
 def _report_accuracy(
-    config: SetSumConfig, run: "RunDir", digits_n4: "np.ndarray", fingerprints: Mapping[str, str]
+    config: SetSumConfig, run: RunDir, digits_n4: np.ndarray, fingerprints: Mapping[str, str]
 ) -> None:
     """Print the table of each method's insertion accuracy, and write the figure."""
     from .reproductions.setsum import figure

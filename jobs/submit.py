@@ -107,7 +107,7 @@ def main(settings: dict[str, Any]) -> None:
         )
 
 
-def _submit(backend: "Backend", config: SubmitConfig) -> None:
+def _submit(backend: Backend, config: SubmitConfig) -> None:
     """Submit the command, or only print the submission for a dry run.
 
     With `wait` or `follow`, this waits for the job and then exits with the job's exit status.
@@ -139,7 +139,7 @@ def _submit(backend: "Backend", config: SubmitConfig) -> None:
         sys.exit(_wait(backend, id, config))
 
 
-def _wait(backend: "Backend", id: str, config: SubmitConfig) -> int:
+def _wait(backend: Backend, id: str, config: SubmitConfig) -> int:
     """Wait until a submission has ended, and return its exit status."""
     from pixel_quorum.runtime.submission.lifecycle import wait_for_job
 
@@ -147,7 +147,7 @@ def _wait(backend: "Backend", id: str, config: SubmitConfig) -> int:
     return state.exit_status
 
 
-def _print_status(backend: "Backend", config: SubmitConfig) -> None:
+def _print_status(backend: Backend, config: SubmitConfig) -> None:
     """Print the state of the latest submission, and exit.
 
     The exit status is that of the job if it failed or was stopped. Otherwise it is 0, even if the
@@ -160,14 +160,14 @@ def _print_status(backend: "Backend", config: SubmitConfig) -> None:
     sys.exit(state.exit_status)
 
 
-def _stop(backend: "Backend", config: SubmitConfig) -> None:
+def _stop(backend: Backend, config: SubmitConfig) -> None:
     """Stop the latest submission and wait until it has ended, or remove a schedule."""
     from pixel_quorum.runtime.submission import lifecycle
 
     lifecycle.stop_job(backend, _resolve_id(backend, config), poll_s=config.poll_s, log=_log)
 
 
-def _resolve_id(backend: "Backend", config: SubmitConfig) -> str:
+def _resolve_id(backend: Backend, config: SubmitConfig) -> str:
     """Return the ID of an existing submission, from `id=` or else from its command.
 
     `UsageError` is raised if neither is given, or if the command that is needed is invalid.
@@ -181,12 +181,12 @@ def _resolve_id(backend: "Backend", config: SubmitConfig) -> str:
     return _get_default_id(compose_job(config.command, backend), backend)
 
 
-def _get_default_id(job: "Job", backend: "Backend") -> str:
+def _get_default_id(job: Job, backend: Backend) -> str:
     """Return the job's name for a schedule, and otherwise an ID from its settings and code."""
     return job.name if backend.recurring else job.id
 
 
-def compose_job(command: Sequence[str], backend: "Backend") -> "Job":
+def compose_job(command: Sequence[str], backend: Backend) -> Job:
     """Turn a command line into a job, and validate its settings for a backend.
 
     Only the first cell of a sweep must be valid. The job's metadata holds the git revision and a

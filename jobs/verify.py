@@ -71,12 +71,12 @@ def main(settings: dict[str, Any]) -> None:
     print(f"{config.out} is whole")
 
 
-def _is_empty(check: "RowCheck") -> bool:
+def _is_empty(check: RowCheck) -> bool:
     """Return whether a verification found neither expected nor stored rows of its kind."""
     return not check.expected and not any(tally.count for tally in check.get_tallies().values())
 
 
-def format_row_check(check: "RowCheck") -> str:
+def format_row_check(check: RowCheck) -> str:
     """Format the result of a verification for the terminal."""
     lines = [f"{check.kind}: {check.expected:,} rows expected"]
     for name, tally in check.get_tallies().items():

@@ -59,7 +59,7 @@ class ShortcutTask:
     marks: str = "blocks"
 
     @classmethod
-    def from_seed(cls, seed: int, marks: str = "blocks") -> "ShortcutTask":
+    def from_seed(cls, seed: int, marks: str = "blocks") -> ShortcutTask:
         """Draw a random task. Even seeds cycle through the shortcuts, and odd seeds have none."""
         rng = np.random.default_rng(seed)
         objects = str(rng.choice(["digits", "shapes"]))

@@ -28,7 +28,7 @@ class Images(NamedTuple):
     background_N: np.ndarray
     log_odds_N: np.ndarray
 
-    def select(self, indices: np.ndarray) -> "Images":
+    def select(self, indices: np.ndarray) -> Images:
         """Return some of the images."""
         return Images(*(values[indices] for values in self))
 

@@ -40,7 +40,7 @@ class Images(NamedTuple):
     subject_N: np.ndarray
 
     @classmethod
-    def read(cls, store: FeatureStore, classes: Classes, subjects: Mapping[Path, str]) -> "Images":
+    def read(cls, store: FeatureStore, classes: Classes, subjects: Mapping[Path, str]) -> Images:
         """Compute the features of the files that have a subject."""
         kept = {
             name: [file for file in files if file in subjects] for name, files in classes.items()

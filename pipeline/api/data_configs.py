@@ -68,7 +68,7 @@ def are_equal_values(first: Any, second: Any) -> bool:
     """Return whether two values of one key of a data config differ by no more than rounding."""
     try:
         return bool(np.allclose(first, second, atol=1e-4))
-    except (TypeError, ValueError):  # They are names, or have other lengths.
+    except TypeError, ValueError:  # They are names, or have other lengths.
         return first == second
 
 

@@ -69,7 +69,7 @@ class StoredDataset:
     palette: Palette | None = None
     image_sizes: Collection[tuple[int, int]] = ()
 
-    def relocate(self, folder: Path) -> "StoredDataset":
+    def relocate(self, folder: Path) -> StoredDataset:
         """Return this data set after its list has been moved to a folder, which also names it."""
         _, _, *others = self.arguments
         return replace(self, arguments=[*_format_list_arguments(folder, folder.name), *others])

@@ -201,7 +201,7 @@ class Explained:
         n_rows = min(len(self.pixels), MAX_FIGURE_ROWS)
         return draw_figure([self._build_figure_row(i) for i in range(n_rows)])
 
-    def show(self) -> "Explained":
+    def show(self) -> Explained:
         """Display the figure.
 
         In a notebook, the figure appears in the cell's output. Elsewhere, the results for the first

@@ -163,7 +163,7 @@ def _state_explanation(
     return Statement(explainer.model.name, facts | state_masking(*names, model_facts=facts))
 
 
-def _warn_of_empty_heatmaps(results: Sequence["_ImageResult"]) -> None:
+def _warn_of_empty_heatmaps(results: Sequence[_ImageResult]) -> None:
     indices = [
         result.image_index
         for result in results

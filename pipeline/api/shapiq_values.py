@@ -20,7 +20,7 @@ NEEDED_COLUMNS = ("scores", "pairs", "details", "evaluations")
 
 def to_shapiq(
     result: Explained | Attribution | Mapping[str, Any], *, index: Literal["BII", "FBII"] = "BII"
-) -> "InteractionValues":
+) -> InteractionValues:
     """Convert one image's result of `banzhaf_pairs` to shapiq's `InteractionValues`.
 
     It holds the fitted interactions of all pairs, whether they are confirmed or not.

@@ -34,7 +34,7 @@ class EvidenceAnnouncer:
 
 def write_report(
     settings: Mapping[str, Any], scopes: Mapping[str, RowScope | None], *, is_final: bool = True
-) -> "Verdict | None":
+) -> Verdict | None:
     """Aggregate the rows of an audit into the HTML report, and print its results and its path.
 
     `scopes` selects the rows of each study. Unless `is_final`, only the headline is printed.
@@ -55,7 +55,7 @@ def write_report(
     return verdict
 
 
-def announce_first_answer(verdict: "Verdict") -> None:
+def announce_first_answer(verdict: Verdict) -> None:
     """Print an unfinished verdict, and write it as the report. verdict.json waits for the rest."""
     from ..analysis.report import page
     from .verdict.presentation import build_section

@@ -47,7 +47,7 @@ FINDINGS_ANNOUNCEMENT = "Looking for error slices and shortcuts ..."
 
 def audit_model(
     settings: dict[str, Any], earlier: str | None = None, *, prints_early: bool = True
-) -> "Verdict | None":
+) -> Verdict | None:
     """Compute the missing rows of the verdict and then of the evidence, and report each.
 
     All steps share one start of Ray and one loaded model. `earlier` is the run directory of
@@ -94,7 +94,7 @@ class _Audit:
         scopes: The rows to report, by the name of their study.
     """
 
-    def __init__(self, settings: dict[str, Any], parts: "AuditedData"):
+    def __init__(self, settings: dict[str, Any], parts: AuditedData):
         self.settings = settings
         self.scopes: dict[str, RowScope | None] = {}
         self.has_evidence: bool = settings["evidence"]["enabled"]
@@ -103,7 +103,7 @@ class _Audit:
         self._requested_fills = {role: settings[role] for role in ("masking", "second_masking")}
         self._verdict: StudySummary | None = None
 
-    def check_model(self, session: RunSession) -> "tuple[Work, list[str]]":
+    def check_model(self, session: RunSession) -> tuple[Work, list[str]]:
         """Complete, check and record the settings for the model, and return the doubts too."""
         settings = self.settings
         with collect_warnings(*SETUP_LOGGERS) as warnings:
@@ -137,7 +137,7 @@ class _Audit:
     def reach_verdict(
         self,
         session: RunSession,
-        work: "Work",
+        work: Work,
         warnings: list[str],
         earlier: str | None,
         prints_early: bool,
@@ -179,7 +179,7 @@ class _Audit:
                 confusions = self._verdict.results.confusions
                 session.first_images = {image for entry in confusions for image in entry.images}
 
-    def search_evidence(self, session: RunSession, work: "Work") -> Outcome:
+    def search_evidence(self, session: RunSession, work: Work) -> Outcome:
         """Choose the fill and the images, and compute the evidence of each image."""
         from .fill_trial.choice import choose_fill
 
@@ -248,8 +248,8 @@ def _choose_images(settings: dict[str, Any]) -> _Audit:
 
 
 def _import_table(
-    settings: dict[str, Any], parts: "AuditedData"
-) -> "tuple[dict[str, Any], AuditedData]":
+    settings: dict[str, Any], parts: AuditedData
+) -> tuple[dict[str, Any], AuditedData]:
     """Match a table of predictions to the images, and leave out the images that it lacks."""
     from .similarity.build import select_images
     from .verdict.prediction_import import import_predictions
@@ -281,7 +281,7 @@ def _count_images(data: Shards) -> tuple[int, bool]:
     return n_images, True
 
 
-def _compute_findings(session: RunSession, steps: "AuditSteps", located: "Located | None") -> None:
+def _compute_findings(session: RunSession, steps: AuditSteps, located: Located | None) -> None:
     """Compute the rows behind the verdict, or warn if the model or the dataset rules that out."""
     from .findings.base.step_runner import HelperStudy
     from .findings.search.steps import compute_findings
@@ -337,7 +337,7 @@ def _compute_evidence(
     return outcome
 
 
-def get_exit_status(settings: Mapping[str, Any], verdict: "Verdict | None") -> int:
+def get_exit_status(settings: Mapping[str, Any], verdict: Verdict | None) -> int:
     """Return the status of the command. Without a verdict, any requirements are undecided."""
     from .verdict.decision import EXIT_STATUSES
 

@@ -32,8 +32,8 @@ class Counters:
     waited_seconds: float = 0.0
     shrunk_batches: int = 0
 
-    def __add__(self, other: "Counters") -> "Counters":
+    def __add__(self, other: Counters) -> Counters:
         return Counters(*map(operator.add, vars(self).values(), vars(other).values()))
 
-    def __sub__(self, other: "Counters") -> "Counters":
+    def __sub__(self, other: Counters) -> Counters:
         return Counters(*map(operator.sub, vars(self).values(), vars(other).values()))

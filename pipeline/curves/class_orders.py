@@ -38,7 +38,7 @@ def map_classes(
     }
 
 
-def check_same_class_order(work: "Work") -> None:
+def check_same_class_order(work: Work) -> None:
     """Raise UsageError if the model of stored orders numbers a class unlike the scoring model."""
     own = StoredSettings(class_names=list(work.classes.names))
     stored_names = {

@@ -340,7 +340,7 @@ def _evaluate_random_coalitions(
     n_visible = max(1, round(visible_fraction * n_players))
     random_ranks_CN = torch.rand(count, n_players).argsort(1).argsort(1)
 
-    def query_coalitions() -> Generator[Query, object, None]:
+    def query_coalitions() -> Generator[Query, object]:
         yield Coalitions(random_ranks_CN < n_visible)
 
     yield from session.play(query_coalitions(), masking)

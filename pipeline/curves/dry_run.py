@@ -10,7 +10,7 @@ from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 import torch
@@ -34,7 +34,6 @@ from ..preflight.batched_heatmaps import check_batched_heatmaps
 
 MAX_REQUESTS = 4
 """The number of requests after which a method or metric is abandoned."""
-Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, eq=False)
@@ -177,7 +176,9 @@ def _unwrap(program: object) -> object:
     return program
 
 
-def run_for_setting(setting: str, engine: Engine, coroutine: EngineCoroutine[Result]) -> Result:
+def run_for_setting[Result](
+    setting: str, engine: Engine, coroutine: EngineCoroutine[Result]
+) -> Result:
     """Run a coroutine to its end, and turn any error into a UsageError that names the setting."""
     with _blame_setting(setting):
         (result,) = engine.run([coroutine], in_flight=1)

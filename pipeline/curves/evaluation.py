@@ -48,11 +48,11 @@ class Evaluation(ModelOptions):
     table: Settings | None = None
 
     @classmethod
-    def read(cls, settings: Settings) -> "Evaluation":
+    def read(cls, settings: Settings) -> Evaluation:
         """Read the settings of a command, or those that a Parquet file stores."""
         return read_options(cls, {"curve_masking": settings.get("masking"), **settings})
 
-    def build_metrics(self) -> "dict[str, Metric]":
+    def build_metrics(self) -> dict[str, Metric]:
         """Build each metric."""
         return {
             name: build_component(node, f"metrics.{name}", self.plugins)

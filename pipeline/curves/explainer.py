@@ -60,7 +60,7 @@ class _Path(NamedTuple):
     top1_S: Tensor | None
 
     @classmethod
-    def from_outputs(cls, outputs: Outputs) -> "_Path":
+    def from_outputs(cls, outputs: Outputs) -> _Path:
         return cls(outputs.value_C, None if outputs.is_scalar else outputs.top1_C)
 
 

@@ -12,7 +12,7 @@ PyTorch is imported late, so that Ray can start meanwhile.
 import itertools
 from collections.abc import Callable, Container, Sequence
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from ..core.components.options import Settings, read_options
 from ..core.storage import RowScope, RunDir
@@ -44,7 +44,6 @@ UNFINISHED_NOTE = (
 )
 COMMAND_SETTINGS = ("report", "display_names")
 """The settings of `run` that no worker gets."""
-Result = TypeVar("Result")
 
 
 def run_main_job(settings: Settings, optional_methods: Container[str] = ()) -> None:
@@ -54,7 +53,7 @@ def run_main_job(settings: Settings, optional_methods: Container[str] = ()) -> N
 
 def check_main_job(
     settings: Settings, session: RunSession, optional_methods: Container[str] = ()
-) -> tuple[Settings, "Work"]:
+) -> tuple[Settings, Work]:
     """Run the tests of `run_main_job`, and return the settings and the work that it would use."""
     evaluation = prepare_run(settings)
     check_run_directory(settings)
@@ -197,7 +196,7 @@ def resolve_orders(settings: Settings) -> Settings:
     return resolve_stored_orders(settings)
 
 
-def retry_without_unusable_method(
+def retry_without_unusable_method[Result](
     action: Callable[[Settings], Result], settings: Settings, optional_methods: Container[str]
 ) -> Result:
     """Call `action`. If an optional method cannot work, warn and call it again without it."""

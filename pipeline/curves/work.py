@@ -433,7 +433,7 @@ class CurvesWork(Explainer, Work):
         }
 
     @property
-    def subworks(self) -> Sequence["CurvesWork"]:
+    def subworks(self) -> Sequence[CurvesWork]:
         """This work alone."""
         return (self,)
 

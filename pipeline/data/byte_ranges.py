@@ -7,7 +7,7 @@ import stat
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import fsspec
 
@@ -17,8 +17,6 @@ from ..core.system.retry import call_with_retries
 from ..errors import UsageError
 from .locations import to_local_path
 from .samples import StorageUnavailableError
-
-Result = TypeVar("Result")
 
 RETRY_DELAYS_S: tuple[float, ...] = (0.5, 1, 2, 4, 8, 15)
 """The delays between attempts. About 30 seconds outlast a remount, a rename or a busy store.
@@ -92,7 +90,7 @@ def read_range(fs: fsspec.AbstractFileSystem, path: str, start: int, end: int) -
     return content
 
 
-def read_with_retries(action: Callable[[], Result], url: str) -> Result:
+def read_with_retries[Result](action: Callable[[], Result], url: str) -> Result:
     """Run a read, and repeat it after each of `RETRY_DELAYS_S` while the storage fails.
 
     Raises:

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from .shards import Shards
 
 
-def build_dataset(settings: Mapping[str, Any]) -> "Shards":
+def build_dataset(settings: Mapping[str, Any]) -> Shards:
     """Build only the dataset of a job, without loading a model or reading any file.
 
     Only the settings `dataset` and `plugins` are read.

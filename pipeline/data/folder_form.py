@@ -186,5 +186,5 @@ def _count_tar_images(directory: str, name: str, limit: int) -> int:
         with tarfile.open(os.path.join(directory, name)) as tar:
             images = (item for item in tar if item.name.lower().endswith(_IMAGE_SUFFIXES))
             return sum(1 for _ in islice(images, limit))
-    except (tarfile.TarError, OSError, EOFError):
+    except tarfile.TarError, OSError, EOFError:
         return 0

@@ -39,7 +39,7 @@ class KeyedFile:
     stem: str
     extension: str
     read: FileReader
-    parts: tuple["KeyedFile", ...] = ()
+    parts: tuple[KeyedFile, ...] = ()
 
     def __str__(self) -> str:
         if self.parts:

@@ -8,9 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import fields
 from functools import cached_property, wraps
-from typing import Any, TypeVar
-
-Listing = TypeVar("Listing")
+from typing import Any
 
 PATH_SETTINGS = ("image_root", "path", "shards")
 """The settings of a dataset that say where its images are."""
@@ -32,7 +30,7 @@ def share_listings() -> Iterator[None]:
         _open_scopes.pop()
 
 
-def shared_listing(compute: Callable[[Any], Listing]) -> cached_property[Listing]:
+def shared_listing[Listing](compute: Callable[[Any], Listing]) -> cached_property[Listing]:
     """Make a cached property that datasets share if they differ only in their selection."""
 
     @wraps(compute)

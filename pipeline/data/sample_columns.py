@@ -21,7 +21,7 @@ def parse_columns(member: bytes) -> dict[str, Any]:
     """Return the single values in a sample's JSON and in its field `attributes`, by name."""
     try:
         record = json.loads(member)
-    except (ValueError, RecursionError):  # The reader of boxes reports a damaged member.
+    except ValueError, RecursionError:  # The reader of boxes reports a damaged member.
         return {}
     if not isinstance(record, Mapping):
         return {}
@@ -46,7 +46,7 @@ def _read_sample_columns(ref: SampleRef, with_header: bool) -> dict[str, Any]:
     try:
         member = read_sample_members(ref, ["json"]).get("json", b"{}")
         return (_read_header_columns(ref) if with_header else {}) | parse_columns(member)
-    except (ValueError, FileNotFoundError, PermissionError):  # The sample becomes a failed row.
+    except ValueError, FileNotFoundError, PermissionError:  # The sample becomes a failed row.
         return {}
 
 

@@ -61,7 +61,7 @@ class ShardIndex:
     def __len__(self) -> int:
         return self.samples.num_rows
 
-    def mark_failed(self, positions: np.ndarray, error: str) -> "ShardIndex":
+    def mark_failed(self, positions: np.ndarray, error: str) -> ShardIndex:
         """Return a copy in which some samples cannot be read, for the given reason."""
         errors = self.samples.column("error").to_numpy(zero_copy_only=False).copy()
         errors[positions] = error

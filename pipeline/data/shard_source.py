@@ -275,7 +275,7 @@ def read_json_fields(
             return None
         try:
             record = json.loads(read_sample_members(ref, ["json"])["json"])
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return if_unreadable
         if not isinstance(record, dict):
             return None

@@ -93,7 +93,7 @@ class _Survey(NamedTuple):
     is_counted: bool
 
     @classmethod
-    def take(cls, data: Shards) -> "_Survey":
+    def take(cls, data: Shards) -> _Survey:
         urls = data.urls()
         is_local = not is_pipe(urls[0]) and to_local_path(urls[0]) is not None
         indexes = data.index_first_shards(MAX_LOCAL_SHARDS if is_local else MAX_REMOTE_SHARDS)

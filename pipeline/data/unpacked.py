@@ -176,7 +176,7 @@ class Images(Shards):
         directory, _, name = path.rpartition("/")
         try:
             split = json.loads(Path(directory, "state.json").read_bytes())["_split"]
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             return path
         return f"{directory}/{split}/{name}"
 

@@ -39,7 +39,7 @@ class Colours:
         n_channels = self.preprocessing["input_size"][0]
         try:
             shape = torch.tensor(self.palette, dtype=torch.float32).shape
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             shape = None
         if shape not in [(0,), *((n_colours, n_channels) for n_colours in (1, 2, 4))]:
             raise UsageError(

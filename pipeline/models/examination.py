@@ -84,7 +84,7 @@ def translate_network_errors(shape: Sequence[int]) -> Iterator[None]:
     """Raise the errors of a block that runs a network as those of `explain_network_error`."""
     try:
         yield
-    except (UsageError, RunError):
+    except UsageError, RunError:
         raise
     except Exception as error:
         raise explain_network_error(error, shape) from None

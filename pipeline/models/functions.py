@@ -56,7 +56,7 @@ class FunctionOf(nn.Module):
         result: Any = self.function(Image.fromarray(np.ascontiguousarray(pixels)))
         try:
             return float(result)
-        except (TypeError, ValueError, RuntimeError):
+        except TypeError, ValueError, RuntimeError:
             name = getattr(self.function, "__name__", "model")
             raise UsageError(
                 f"{name}: The function returns {type(result).__name__}, not a number. Make it "

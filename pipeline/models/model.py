@@ -204,7 +204,7 @@ class Model:
         return Colours(self.preprocessing, self.palette)
 
     @property
-    def unmerged(self) -> "Model":
+    def unmerged(self) -> Model:
         """This model with its layers as their author defined them, for code that reads a layer."""
         is_plain = self.unmerged_module is self.module and self._packed_body is None
         return self if is_plain else self._unmerged
@@ -216,7 +216,7 @@ class Model:
         return networks.original if networks and networks.merged is self.module else self.module
 
     @cached_property
-    def _unmerged(self) -> "Model":
+    def _unmerged(self) -> Model:
         """The value of `unmerged` for a model with an optimised network."""
         module = self.unmerged_module
         if module is not self.module:
@@ -225,7 +225,7 @@ class Model:
         return replace(self, module=module, merged_network=None, fast_copy=None)
 
     @property
-    def for_cams(self) -> "Model":
+    def for_cams(self) -> Model:
         """The model whose `feature_layer` to read. Merging never changes the last feature map."""
         return self.unmerged if self.cam_layer or has_frozen_layers(self.unmerged_module) else self
 
@@ -251,7 +251,7 @@ class Model:
         suggestion = suggest_names(name, [path for path, _ in network.named_modules() if path])
         raise UsageError(f"layer={name}: The model has no such module. {suggestion}")
 
-    def with_packed_convolutions(self, *, folds_norms: bool = False) -> "Model":
+    def with_packed_convolutions(self, *, folds_norms: bool = False) -> Model:
         """Return this model with faster passes on a CPU, if it is a CNN.
 
         The module is not changed, and its weights must not change afterwards. Passes with gradients
@@ -285,7 +285,7 @@ class Model:
         """Whether batches are built for the fewest operations instead of the least arithmetic."""
         return self.imitates_gpu or self.device.type != "cpu"
 
-    def with_mixed_precision(self, is_mixed: bool = True) -> "Model":
+    def with_mixed_precision(self, is_mixed: bool = True) -> Model:
         """Return this model with masked images computed under autocast, or again in fp32.
 
         The weights stay in fp32, and so do the last layer, gradients, `encode` and `logits`.
@@ -321,7 +321,7 @@ class Model:
         """The 16-bit format of mixed precision. CPUs compute fast only in the coarser bfloat16."""
         return torch.bfloat16 if self.device.type == "cpu" else torch.float16
 
-    def with_fast_copy(self, fast_copy: Any) -> "Model":
+    def with_fast_copy(self, fast_copy: Any) -> Model:
         """Return this model with another fast copy.
 
         Args:

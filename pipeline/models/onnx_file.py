@@ -44,7 +44,7 @@ class OnnxFile(GraphFile):
         size, metadata = network.input_size, network.metadata
         return self._prepare(network, file_hash, size, metadata, device, precision)
 
-    def load_network(self) -> "OnnxNetwork":
+    def load_network(self) -> OnnxNetwork:
         """Open the file as a module."""
         prefix = f"model.name={self.name!r}"
         path = Path(self.name).expanduser()
@@ -106,7 +106,7 @@ class OnnxNetwork(nn.Module):
         }
         return outputs if len(outputs) > 1 else next(iter(outputs.values()))
 
-    def __deepcopy__(self, memo: Any) -> "OnnxNetwork":
+    def __deepcopy__(self, memo: Any) -> OnnxNetwork:
         raise UsageError(
             "model: The weights of an ONNX file cannot be copied or changed. Load the network in "
             "PyTorch, or choose a method and a metric that only hide parts of the image."

@@ -115,7 +115,7 @@ class _SharedQuestions:
     def __init__(self):
         self.questions: Sequence[Any] = ()
 
-    def __deepcopy__(self, memo: Any) -> "_SharedQuestions":
+    def __deepcopy__(self, memo: Any) -> _SharedQuestions:
         return self
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import wraps
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import torch
 from torch import Tensor
@@ -18,7 +18,6 @@ from .layers import make_example_image
 from .model import Model
 from .questions import QuestionNetwork
 
-Result = TypeVar("Result")
 Rules = Literal["libragrad", "lrp"]
 
 OVERRIDES = {"libragrad": LIBRAGRAD_OVERRIDES, "lrp": LINEARISING_OVERRIDES}
@@ -27,7 +26,7 @@ TOLERANCE = 0.005
 LOW_PRECISION_TOLERANCE = 0.05
 
 
-def run_once(trial: Callable[..., Result]) -> Callable[..., Result]:
+def run_once[Result](trial: Callable[..., Result]) -> Callable[..., Result]:
     """Keep a trial's result with its model. A new thread is free of the caller's overrides."""
 
     @wraps(trial)

@@ -26,7 +26,7 @@ class Operation(NamedTuple):
     """
 
     name: str = ""
-    inputs: tuple["Operation", ...] = ()
+    inputs: tuple[Operation, ...] = ()
     passes_gradient: bool = True
 
     @property

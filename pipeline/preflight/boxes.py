@@ -83,7 +83,7 @@ def read_boxed_image(
         height, width = read_image_size(sample.encoded, exif=sample.exif is True)
     except BoxFitError as error:
         return error
-    except (ValueError, KeyError, TypeError):  # The image's row reports the cause.
+    except ValueError, KeyError, TypeError:  # The image's row reports the cause.
         return None
     image = BoxedImage(sample, boxes, (width, height))
     return image if np.isfinite(image.corners_B4).all() else None
@@ -155,7 +155,7 @@ def _read_boxed_images(work: Work, field: str, form: str) -> list[BoxedImage | B
             if not ref.source and not json.loads(read_sample_members(ref, ["json"])["json"])[field]:
                 return None
             return read_boxed_image(work.read_sample(ref), field, form)
-        except (ValueError, KeyError, TypeError):  # The image's row reports the cause.
+        except ValueError, KeyError, TypeError:  # The image's row reports the cause.
             return None
 
     return read_annotated_images(work, read)

@@ -28,5 +28,5 @@ def _are_labels_people(data: Shards) -> bool:
     try:
         record = json.loads(data.read(next(data.index()), ["json"]).members["json"])
         return record["class_name"] in (record["identity"], record["attributes"].get("name"))
-    except (ValueError, KeyError, TypeError, AttributeError, StopIteration):
+    except ValueError, KeyError, TypeError, AttributeError, StopIteration:
         return False

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from itertools import chain, islice, zip_longest
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import numpy as np
 
@@ -27,8 +27,6 @@ MAX_TRIED_IMAGES = 1024
 """This many images are searched for `N_ANNOTATED_IMAGES` that have an annotation."""
 N_READ_THREADS = 16
 
-Result = TypeVar("Result")
-
 
 class DrawnImage(NamedTuple):
     """An image of the sample, with the number of images that its class has in the dataset."""
@@ -45,7 +43,9 @@ def draw_from_all_classes(data: Shards, n_classes: int) -> Iterator[DrawnImage]:
     yield from survey_classes(data, n_classes)[1]
 
 
-def read_annotated_images(work: Work, read: Callable[[SampleRef], Result | None]) -> list[Result]:
+def read_annotated_images[Result](
+    work: Work, read: Callable[[SampleRef], Result | None]
+) -> list[Result]:
     """Apply `read` to images of all classes, until it has given enough results that are not None.
 
     Downloads are kept, because the check of the labels and the workers need the same images.

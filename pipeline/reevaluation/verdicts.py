@@ -125,7 +125,7 @@ class Quantity:
     is_abandoned: bool = False
     n_missing: int = 0
     scale: float = 1.0
-    worst_case: "Quantity | None" = field(default=None, repr=False)
+    worst_case: Quantity | None = field(default=None, repr=False)
     unit_n: np.ndarray | None = field(default=None, repr=False)
     method: str = ""
     measure: str = ""

@@ -73,7 +73,7 @@ def print_failed_rows(outcome: Outcome) -> None:
         print(f"{end_sentence(outcome.failure_summary)} {RETRY_HINT}")
 
 
-def complete_sweep(study: str, kind: RowKind, sweep: Sweep, prepare: "PrepareSettings") -> int:
+def complete_sweep(study: str, kind: RowKind, sweep: Sweep, prepare: PrepareSettings) -> int:
     """Run the cells of a sweep, and print a table with the result of each cell.
 
     A cell is one run of a sweep, with one value for each swept setting.
@@ -86,7 +86,7 @@ def complete_sweep(study: str, kind: RowKind, sweep: Sweep, prepare: "PrepareSet
     return results.exit_status
 
 
-def print_cells(results: "SweepResult") -> None:
+def print_cells(results: SweepResult) -> None:
     """Print the row counts of each cell, and the command that summarises the rows."""
     total = results.total
     if results.cells:
@@ -101,9 +101,9 @@ def compute_sweep(
     study: str,
     kind: RowKind,
     sweep: Sweep,
-    prepare: "PrepareSettings",
-    complete: "CompleteCell | None" = None,
-) -> "SweepResult":
+    prepare: PrepareSettings,
+    complete: CompleteCell | None = None,
+) -> SweepResult:
     """Compute the missing rows of all cells, print a summary, and log it to the tracker."""
     from .sweep.running import run_sweep
 

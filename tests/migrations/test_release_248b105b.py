@@ -17,7 +17,6 @@ import pytest
 from pixel_quorum.core.storage import Writer
 from tests.support import pets
 from tests.support.commands import run_job_inline
-from tests.support.files import DATA_FILTER
 from tests.support.processes import ROOT
 from tests.support.releases import approximate_stored, use_released_draws
 
@@ -36,7 +35,7 @@ STORE = fsspec.filesystem("memory")
 @pytest.fixture(autouse=True)
 def stored_runs(tmp_path, monkeypatch):
     with tarfile.open(ROOT / "tests" / "fixtures" / "release_248b105b.tar.xz") as archive:
-        archive.extractall(tmp_path, **DATA_FILTER)
+        archive.extractall(tmp_path)
     monkeypatch.chdir(tmp_path)
     STORE.put("gated/", "/gated/", recursive=True)
     with use_released_draws():

@@ -16,7 +16,6 @@ import torch
 from pixel_quorum.api import load_findings, load_repair
 from tests.support import pets
 from tests.support.commands import run_job_inline
-from tests.support.files import DATA_FILTER
 from tests.support.processes import ROOT
 
 AUDIT = (*pets.SETTINGS, "model.weights=first.pth", "findings.concepts=2", "findings.groups=1")
@@ -26,7 +25,7 @@ PLUGINS = "plugins=[tests]"
 @pytest.fixture(autouse=True)
 def stored_runs(tmp_path, monkeypatch):
     with tarfile.open(ROOT / "tests" / "fixtures" / "audit_81bf06f8.tar.xz") as archive:
-        archive.extractall(tmp_path, **DATA_FILTER)
+        archive.extractall(tmp_path)
     monkeypatch.chdir(tmp_path)
 
 

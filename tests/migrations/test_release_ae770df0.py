@@ -17,7 +17,6 @@ from pixel_quorum.audits.findings.rows import EVIDENCE, MANIFEST_PATH
 from pixel_quorum.core.storage import RunDir
 from tests.support import pets
 from tests.support.commands import run_job_inline
-from tests.support.files import DATA_FILTER
 from tests.support.processes import ROOT
 
 FIXTURES = ROOT / "tests" / "fixtures"
@@ -32,7 +31,7 @@ FINDING_IDS = {"mark-0-91de", "context-0"}
 def stored_run(tmp_path, monkeypatch) -> None:
     """Unpack the archive into the working directory."""
     with tarfile.open(FIXTURES / "audit_ae770df0.tar.xz") as archive:
-        archive.extractall(tmp_path, **DATA_FILTER)
+        archive.extractall(tmp_path)
     monkeypatch.chdir(tmp_path)
 
 

@@ -18,7 +18,6 @@ from pixel_quorum.api import load_findings, load_repair
 from pixel_quorum.attribution.methods.fast import Fast
 from tests.support import pets
 from tests.support.commands import run_job_inline
-from tests.support.files import DATA_FILTER
 from tests.support.processes import ROOT
 
 MODEL = (*pets.SETTINGS, "model.weights=first.pth")
@@ -29,7 +28,7 @@ PLUGINS = "plugins=[tests]"
 @pytest.fixture(autouse=True)
 def stored_runs(tmp_path, monkeypatch):
     with tarfile.open(ROOT / "tests" / "fixtures" / "release_b3f14724.tar.xz") as archive:
-        archive.extractall(tmp_path, **DATA_FILTER)
+        archive.extractall(tmp_path)
     monkeypatch.chdir(tmp_path)
 
 

@@ -79,7 +79,7 @@ class DeviceGenerator(HostGenerator):
 
     device = CPU
 
-    def __new__(cls, device: Any = "cpu") -> "DeviceGenerator":
+    def __new__(cls, device: Any = "cpu") -> DeviceGenerator:
         generator = super().__new__(cls)
         generator.device = parse_device(device) or CPU
         return generator
@@ -137,7 +137,7 @@ class Event:
         """Wait for the marked work."""
         self._gpus.wait(self._device, self._n_downloads)
 
-    def elapsed_time(self, later: "Event") -> float:
+    def elapsed_time(self, later: Event) -> float:
         """Return one millisecond."""
         return 1.0
 

@@ -171,7 +171,7 @@ class NullFlopCounter:
     def __init__(self, **settings: Any):
         pass
 
-    def __enter__(self) -> "NullFlopCounter":
+    def __enter__(self) -> NullFlopCounter:
         return self
 
     def __exit__(self, *error: object) -> None:

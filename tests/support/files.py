@@ -6,9 +6,6 @@ from pathlib import Path
 
 from PIL import Image
 
-DATA_FILTER = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
-"""The options for extracting our own archives. Python has had filters since 3.11.4."""
-
 
 def write_tar(path: Path, members: dict[str, bytes]) -> Path:
     """Write a tar with the given content for each member name, and return its path."""

@@ -14,7 +14,6 @@ from filelock import FileLock
 import pixel_quorum
 from pixel_quorum.curves.analysis import row_values
 from tests.support.commands import run_job_inline
-from tests.support.files import DATA_FILTER
 from tests.support.processes import ROOT
 
 
@@ -35,7 +34,7 @@ def unpack_release(commit: str, archive_path: Path | None = None):
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(mode=0o700)
         with tarfile.open(archive_path or get_archive_path(commit)) as archive:
-            archive.extractall(directory, **DATA_FILTER)
+            archive.extractall(directory)
         with chdir(directory), use_released_draws():
             yield
         shutil.rmtree(directory)

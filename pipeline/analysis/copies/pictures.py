@@ -34,7 +34,7 @@ class Keypoints(NamedTuple):
     position_P2: np.ndarray
     descriptor_PD: np.ndarray
 
-    def mirror(self) -> "Keypoints":
+    def mirror(self) -> Keypoints:
         """Return the descriptors that a mirrored copy has at the same places."""
         bins_P448 = self.descriptor_PD.reshape(-1, 4, 4, 8)
         mirrored_P448 = bins_P448[:, ::-1][..., -np.arange(8)]

@@ -57,7 +57,7 @@ class Comparison(NamedTuple):
             np.minimum(abs(self.corner_42), abs(self.corner_42 - 1)).max() <= MAX_FRAME_SHIFT
         )
 
-    def is_rival_of(self, other: "Comparison") -> bool:
+    def is_rival_of(self, other: Comparison) -> bool:
         """Return whether the two targets are different pictures with one framing."""
         is_aligned = abs(self.corner_42 - other.corner_42).max() <= MAX_FRAME_SHIFT
         is_similar = self.similarity > MIN_RIVAL_SIMILARITY and self.similarity != other.similarity

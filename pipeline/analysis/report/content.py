@@ -70,7 +70,7 @@ class MeanCurve:
     subset: str
     n: int
     x_G: np.ndarray
-    band: "Band"
+    band: Band
     is_estimate: bool = False
     is_coarse: bool = False
 

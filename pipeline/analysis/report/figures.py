@@ -55,7 +55,7 @@ def assign_line_styles(names: Sequence[GroupName]) -> list[dict[str, Any]]:
     return styles
 
 
-def create_panels(titles: Sequence[str]) -> "tuple[Figure, Sequence[Axes]]":
+def create_panels(titles: Sequence[str]) -> tuple[Figure, Sequence[Axes]]:
     """Create a figure of the report's width with a row of empty panels."""
     from matplotlib.figure import Figure
 
@@ -67,13 +67,13 @@ def create_panels(titles: Sequence[str]) -> "tuple[Figure, Sequence[Axes]]":
     return figure, panels
 
 
-def plot_band(panel: "Axes", x_G: Any, band: Band, style: Mapping[str, Any], label: str) -> None:
+def plot_band(panel: Axes, x_G: Any, band: Band, style: Mapping[str, Any], label: str) -> None:
     """Plot a mean as a line and its confidence interval as a shaded area."""
     panel.plot(x_G, band.mean_G, lw=1.8, label=label, **style)
     panel.fill_between(x_G, band.low_G, band.high_G, color=style["color"], alpha=0.15, lw=0)
 
 
-def render_svg(figure: "Figure", salt: str, title: str) -> Markup:
+def render_svg(figure: Figure, salt: str, title: str) -> Markup:
     """Render a figure as an `<svg>` element. The same figure always gives the same text.
 
     `salt` keeps its IDs distinct from those of other figures, and `title` is for screen readers.
@@ -94,7 +94,7 @@ def escape_math(text: str) -> str:
 
 
 def plot_step_gains(
-    axes: "Axes", own_S: np.ndarray, interaction_S: np.ndarray, players: Sequence[int]
+    axes: Axes, own_S: np.ndarray, interaction_S: np.ndarray, players: Sequence[int]
 ) -> None:
     """Draw the gain of each step of an order as a dot, and its two parts as bars."""
     step_S = np.arange(len(own_S))

@@ -245,5 +245,5 @@ def _read_stored_styles(run: Storage) -> tuple[list[dict[str, Any]], dict[str, s
     try:
         table = load_table(run, STYLES_FILE_STEM)
         return table.to_pylist(), json.loads((table.schema.metadata or {}).get(_ORIGINS_KEY, "{}"))
-    except (FileNotFoundError, json.JSONDecodeError, pa.ArrowException):
+    except FileNotFoundError, json.JSONDecodeError, pa.ArrowException:
         return [], {}

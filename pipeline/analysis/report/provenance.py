@@ -77,6 +77,6 @@ def _read_text(directory: Storage, name: str, limit: int | None = MAX_FILE_CHARA
     """Return the text of a file, truncated after `limit`, or "" if the file does not exist."""
     try:
         text = directory.fs.cat_file(directory.path(name)).decode(errors="replace")  # pyright: ignore[reportAttributeAccessIssue]
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return ""
     return text if limit is None or len(text) <= limit else f"{text[:limit]}\n..."

@@ -134,14 +134,14 @@ class Table:
     title: str = ""
     records: Sequence[Mapping[str, Any]] = field(default_factory=tuple)
     bold_cells: Collection[tuple[int, int]] = ()
-    for_paper: "Table | None" = None
+    for_paper: Table | None = None
     underlined_cells: Collection[tuple[int, int]] = ()
     is_wide: bool = False
     ruled_rows: Collection[int] = ()
     subject: str = ""
     note: str = ""
 
-    def drop_empty_cells(self) -> "Table":
+    def drop_empty_cells(self) -> Table:
         """Drop the columns of dashes, and the rows that have only dashes after their name."""
         rows = [row for row in self.rows if set(row[1:]) - {"-"}]
         kept = [i for i in range(len(self.heads)) if any(row[i] != "-" for row in rows)]

@@ -19,7 +19,7 @@ def render_template(template: Path, **values: Any) -> Markup:
 
 
 @cache  # An environment compiles a template once, and again only if its file changes.
-def _build_environment(folder: Path) -> "jinja2.Environment":
+def _build_environment(folder: Path) -> jinja2.Environment:
     import jinja2  # Workers import this module too, but they never render a page.
 
     loader = jinja2.FileSystemLoader([folder, Path(__file__).parent])

@@ -31,12 +31,12 @@ class Band:
     high_G: np.ndarray
 
     @classmethod
-    def build_empty(cls, points: int) -> "Band":
+    def build_empty(cls, points: int) -> Band:
         """Build a band of NaN. Its three fields share one array, so do not write to it."""
         nan_G = np.full(points, np.nan)
         return cls(mean_G=nan_G, low_G=nan_G, high_G=nan_G)
 
-    def map(self, function: Callable[[np.ndarray], np.ndarray]) -> "Band":
+    def map(self, function: Callable[[np.ndarray], np.ndarray]) -> Band:
         """Apply a function to the mean and to both bounds."""
         return Band(**{name: function(values_G) for name, values_G in vars(self).items()})
 
@@ -58,7 +58,7 @@ class BootstrapSums:
     n: int = 0
 
     @classmethod
-    def build_empty(cls, resamples: int, columns: int) -> "BootstrapSums":
+    def build_empty(cls, resamples: int, columns: int) -> BootstrapSums:
         """Build the sums of no images."""
         return cls(
             weighted_sum_RK=np.zeros((resamples, columns)),
@@ -73,7 +73,7 @@ class BootstrapSums:
         self.sum_K += values_nK.sum(0, dtype=np.float64)
         self.n += len(values_nK)
 
-    def __add__(self, other: "BootstrapSums") -> "BootstrapSums":
+    def __add__(self, other: BootstrapSums) -> BootstrapSums:
         return BootstrapSums(
             weighted_sum_RK=self.weighted_sum_RK + other.weighted_sum_RK,
             weight_sum_R=self.weight_sum_R + other.weight_sum_R,

@@ -180,7 +180,7 @@ class Conclusion:
         """Whether the difference is expected to hold on further images."""
         return self.outcome in ("above", "below")
 
-    def reverse(self) -> "Conclusion":
+    def reverse(self) -> Conclusion:
         """Return a new conclusion about B - A, given that this conclusion is about A - B."""
         opposites: dict[DifferenceOutcome, DifferenceOutcome] = {"above": "below", "below": "above"}
         outcome = opposites.get(self.outcome, self.outcome)

@@ -99,11 +99,11 @@ class CurveSums:
     moments: Moments
     bootstrap: BootstrapSums | None = None
 
-    def __add__(self, other: "CurveSums") -> "CurveSums":
+    def __add__(self, other: CurveSums) -> CurveSums:
         bootstrap = self.bootstrap + other.bootstrap if self.bootstrap and other.bootstrap else None
         return CurveSums(self.moments + other.moments, bootstrap)
 
-    def with_bootstrap(self, values_nK: np.ndarray, weights_Rn: np.ndarray) -> "CurveSums":
+    def with_bootstrap(self, values_nK: np.ndarray, weights_Rn: np.ndarray) -> CurveSums:
         """Add the bootstrap's sums of the curves that the moments describe."""
         bootstrap = BootstrapSums.build_empty(len(weights_Rn), values_nK.shape[1])
         bootstrap.add(values_nK, weights_Rn)

@@ -39,7 +39,7 @@ class Moments:
         cubes_K = np.einsum("nk,nk->k", square_nK, deviation_nK)
         return cls(len(values_nK), mean_K, square_nK.sum(0), cubes_K)
 
-    def __add__(self, other: "Moments") -> "Moments":
+    def __add__(self, other: Moments) -> Moments:
         n = self.n + other.n
         mean_K = self.mean_K + (other.mean_K - self.mean_K) * (other.n / n)
         squares_K, cubes_K = np.zeros((2, len(mean_K)))

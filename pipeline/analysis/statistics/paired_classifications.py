@@ -33,7 +33,7 @@ class PairedClassifications(NamedTuple):
         """Whether each model is right on each image."""
         return PairedOutcomes(self.before.is_right_n, self.after.is_right_n, self.after.unit_n)
 
-    def select(self, selected: np.ndarray) -> "PairedClassifications":
+    def select(self, selected: np.ndarray) -> PairedClassifications:
         """Keep the images of a mask or of some indices."""
         return PairedClassifications(self.before.select(selected), self.after.select(selected))
 

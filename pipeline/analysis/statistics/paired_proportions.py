@@ -42,7 +42,7 @@ class PairedOutcomes(NamedTuple):
         """1 for each new mistake, -1 for each corrected mistake, and otherwise 0."""
         return self.was_right_n.astype(float) - self.is_right_n
 
-    def select(self, is_selected_n: np.ndarray) -> "PairedOutcomes":
+    def select(self, is_selected_n: np.ndarray) -> PairedOutcomes:
         """Keep some of the images."""
         return PairedOutcomes(*(values_n[is_selected_n] for values_n in self))
 

@@ -8,7 +8,6 @@ import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import TypeVar
 
 import numpy as np
 import pyarrow as pa
@@ -28,8 +27,6 @@ RESULT_COLUMNS = ("label", "prediction", "target", "measure", "counts")
 ROWS_PER_BATCH = 16384
 MAX_THREADS = 8
 """Each thread holds the wide columns of a file or a batch."""
-
-Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -55,7 +52,7 @@ class StoredRows:
         run: RunDir,
         further_columns: Sequence[str] = LABEL_COLUMNS,
         convert: Callable[[pa.Table], pa.Table] = lambda table: table,
-    ) -> "StoredRows":
+    ) -> StoredRows:
         """Read the index of a run's rows, or raise a `UsageError` if there are none.
 
         A row that was stored twice is included once, with a warning. `convert` may replace the
@@ -125,7 +122,7 @@ class StoredRows:
         """How the commands behind the rows have chosen their images."""
         return SelectionHistory(self.run)
 
-    def select(self, mask_N: np.ndarray) -> "StoredRows":
+    def select(self, mask_N: np.ndarray) -> StoredRows:
         """Keep the marked rows. They are renumbered, but the images keep their numbers."""
         if mask_N.all():
             return self
@@ -175,7 +172,7 @@ class StoredRows:
         if pending_tables:
             yield np.concatenate(pending_indices), pa.concat_tables(pending_tables)
 
-    def map_batches(
+    def map_batches[Result](
         self,
         columns: Sequence[str],
         mask_N: np.ndarray,

@@ -46,7 +46,7 @@ class Units:
     @classmethod
     def load(
         cls, run: Storage, copies: ImageGroups | None = None, *, with_siblings: bool = True
-    ) -> "Units":
+    ) -> Units:
         """Read the stored groups, if any. `copies` replaces those of the last search."""
 
         def read(path: str) -> Any:

@@ -66,7 +66,7 @@ class Attribution:
     is_enlarged: bool = False
     exact_heat_HW: Tensor | None = None
     details: dict[str, Any] | None = None
-    method: "Method | None" = None
+    method: Method | None = None
     masking: Any = None
     explain_image: Callable[[Tensor, Objective], Generator[Query, Any, Tensor]] | None = None
     has_gain_map: bool = False
@@ -167,7 +167,7 @@ class MethodTraits(Traits):
     other_maskings = Trait[Sequence[Any]](())
 
 
-def get_explained_output(method: Any, model: "Model | None" = None) -> str:
+def get_explained_output(method: Any, model: Model | None = None) -> str:
     """Return the key of `EXPLAINED_OUTPUTS` for what a method explains, given a model or none."""
     traits = MethodTraits(method)
     declared = "nothing" if traits.is_control else traits.explains or traits.read

@@ -51,7 +51,7 @@ class InputLayout(NamedTuple):
     token_grid_hw: Sequence[int] | None = None
 
     @classmethod
-    def of_model(cls, model: Model) -> "InputLayout":
+    def of_model(cls, model: Model) -> InputLayout:
         """Describe a model's input. The tokens of a square input need no examination."""
         height, width = model.input_hw
         transformer = None if height == width else model.transformer

@@ -39,7 +39,7 @@ class ImageCopies(NamedTuple):
     def __len__(self) -> int:
         return len(self.indices)
 
-    def take(self, indices: np.ndarray) -> "ImageCopies":
+    def take(self, indices: np.ndarray) -> ImageCopies:
         """Select some of the rows, so that the engine can split a request across batches."""
         return ImageCopies(self.image_CHW, self.target, self.indices[indices])
 

@@ -10,7 +10,7 @@ order, and b is the next player. N is the set of all n players, and v is the tar
 """
 
 from collections.abc import Generator
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -18,8 +18,6 @@ from numpy.typing import ArrayLike
 from torch import Tensor
 
 from ...inference.game import OBJECTIVES, Coalitions, Objective, Outputs, Query
-
-Result = TypeVar("Result")
 
 
 class StepGains(NamedTuple):
@@ -55,7 +53,9 @@ class SinglePlayerValues:
             for objective in OBJECTIVES
         }
 
-    def observe(self, coroutine: Generator[Query, Any, Result]) -> Generator[Query, Any, Result]:
+    def observe[Result](
+        self, coroutine: Generator[Query, Any, Result]
+    ) -> Generator[Query, Any, Result]:
         """Run a coroutine unchanged, and keep the values of single players that it requests."""
         answer = None
         while True:

@@ -190,7 +190,7 @@ class Robust(Component, place="moxi_robust"):
 
     def _take_best(
         self, walk: Walk, set_function: SetFunction, shortlist: np.ndarray
-    ) -> Generator[Query, Any, None]:
+    ) -> Generator[Query, Any]:
         """Hide the best player of a shortlist. The comparison ends once no player can win."""
         best: tuple[int, SetValues] | None = None
         height_to_beat = -np.inf

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from itertools import filterfalse, islice
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import torch
 from torch import Tensor, nn
@@ -20,7 +20,6 @@ from .network_state import NetworkState
 from .single_logit import LogitForm
 from .target_use import KnownUse
 
-Result = TypeVar("Result", Tensor, float)
 OwnNetwork = Literal["same weights", "other classifier", "unknown network"]
 
 
@@ -50,7 +49,9 @@ class Sandbox:
         self._is_lazy = is_lazy
         self._is_preparation: Callable[[], bool] | None = None
 
-    def call(self, source: nn.Module, run: Callable[[nn.Module], Result]) -> tuple[Result, int]:
+    def call[Result: (Tensor, float)](
+        self, source: nn.Module, run: Callable[[nn.Module], Result]
+    ) -> tuple[Result, int]:
         """Call `run` on a copy of `source`, and return its result and its forward passes."""
         self._settle_change()
         self._copy = self._copy or _NetworkCopy(source)
@@ -177,7 +178,9 @@ class _NetworkCopy:
         for weight in self._state.weights:
             weight.grad = None
 
-    def accept_if_repeatable(self, run: Callable[[nn.Module], Result], result: Result) -> bool:
+    def accept_if_repeatable[Result: (Tensor, float)](
+        self, run: Callable[[nn.Module], Result], result: Result
+    ) -> bool:
         """Accept the present state if another call keeps both that state and the result."""
         state = NetworkState(self.network)
         self.network.zero_grad()

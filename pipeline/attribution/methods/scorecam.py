@@ -97,7 +97,7 @@ class ChannelMasks(NamedTuple):
     def __len__(self) -> int:
         return len(self.maps_Khw)
 
-    def take(self, indices: np.ndarray) -> "ChannelMasks":
+    def take(self, indices: np.ndarray) -> ChannelMasks:
         """Select some of the rows, so that the engine can split a request across batches."""
         return ChannelMasks(self.image_CHW, self.target, self.maps_Khw[torch.from_numpy(indices)])
 

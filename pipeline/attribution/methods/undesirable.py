@@ -109,7 +109,7 @@ class Undesirable(HeatMap):
         return self.steps + 2
 
     @property
-    def shared_settings(self) -> "Undesirable":
+    def shared_settings(self) -> Undesirable:
         """A copy without the anchor and weights. Variants with equal copies can share a batch."""
         return replace(self, anchor="none", gamma=0.0, tv_weight=0.0, l1_weight=0.0)
 

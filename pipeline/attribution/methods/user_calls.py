@@ -111,7 +111,7 @@ def call_user_function(
         ):
             try:
                 return call(function, network, targets.clone())
-            except (torch.OutOfMemoryError, UsageError):
+            except torch.OutOfMemoryError, UsageError:
                 raise
             except BdbQuit as error:
                 notice_error(error)

@@ -46,7 +46,7 @@ class CurveSample(NamedTuple):
     offset: int = 0
 
     @classmethod
-    def draw(cls, order: list[int], n_players: int, points: int | None, key: str) -> "CurveSample":
+    def draw(cls, order: list[int], n_players: int, points: int | None, key: str) -> CurveSample:
         """Select about `points` evenly spaced points, from an offset seeded by the image's key."""
         stride = choose_stride(n_players - 1, points)
         if stride == 1:

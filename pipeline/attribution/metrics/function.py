@@ -181,7 +181,7 @@ class FunctionMetric(MaskReader, UserFunction, place="metric"):
         return value
 
     @cached_property
-    def _declaration(self) -> "_Declaration":
+    def _declaration(self) -> _Declaration:
         with self.open() as function:
             if list_quantus_classes(function):
                 metric = QuantusMetric(function)

@@ -1,19 +1,17 @@
 """Share an expensive computation of a metric between the rows of one image."""
 
 from collections.abc import Callable, Generator, Hashable
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from ...inference.game import Query
 from ...inference.players import View
 
-Result = TypeVar("Result")
-
 _LAST_KEY_AND_RESULT: WeakKeyDictionary[View, tuple[Any, Any]] = WeakKeyDictionary()
 _RESULTS: WeakKeyDictionary[View, dict[Hashable, Any]] = WeakKeyDictionary()
 
 
-def compute_once(view: View, key: Hashable, compute: Callable[[], Result]) -> Result:
+def compute_once[Result](view: View, key: Hashable, compute: Callable[[], Result]) -> Result:
     """Compute what all methods need of an image, such as its mask. It is freed with the image."""
     results = _RESULTS.setdefault(view, {})
     if key not in results:

@@ -69,7 +69,7 @@ class SetValues:
     def __len__(self) -> int:
         return len(self.score_C)
 
-    def __getitem__(self, rows: Any) -> "SetValues":
+    def __getitem__(self, rows: Any) -> SetValues:
         rows = _to_array(rows)
         return SetValues(
             self.score_C[rows],
@@ -79,13 +79,13 @@ class SetValues:
         )
 
     @property
-    def rows(self) -> list["SetValues"]:
+    def rows(self) -> list[SetValues]:
         """A `SetValues` of length 1 for each set. Each is a view of this object's tensors."""
         n_sets = len(self.score_C)
         return [self] if n_sets == 1 else [self[row : row + 1] for row in range(n_sets)]
 
     @classmethod
-    def cat(cls, parts: Sequence["SetValues"]) -> "SetValues":
+    def cat(cls, parts: Sequence[SetValues]) -> SetValues:
         """Concatenate several results of the same set function.
 
         Args:

@@ -88,7 +88,7 @@ class Submodular(Component):
         forwards_per_set = max(1, len({"shown", "left"} & self.needs))
         return setup_forwards, forwards_per_set
 
-    def open(self, game: Game) -> Generator[Query, Any, "SubmodularValue"]:
+    def open(self, game: Game) -> Generator[Query, Any, SubmodularValue]:
         """Return the image's set function, after computing the features that its terms need."""
         needs = self.needs
         needs_entropy = "entropy" in needs

@@ -45,7 +45,7 @@ class Target(Component, place="score"):
         """Return the number of forward passes for the set-up (0) and for each set (1)."""
         return 0, 1
 
-    def open(self, game: Game) -> Generator[Query, Any, "TargetValue"]:
+    def open(self, game: Game) -> Generator[Query, Any, TargetValue]:
         """Build the set function from the game's end points, without running the model."""
         yield from ()
         empty_set_outputs = game.ends[:1] if self.visible == "picked" else game.ends[1:]

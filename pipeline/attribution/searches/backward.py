@@ -89,7 +89,7 @@ class Backward(Component, place="search"):
         yield from self.complete_walk(walk, value)
         return walk.build_result()
 
-    def complete_walk(self, walk: Walk, set_function: SetFunction) -> Generator[Query, Any, None]:
+    def complete_walk(self, walk: Walk, set_function: SetFunction) -> Generator[Query, Any]:
         """Order the players that a walk has not picked, and append them until the walk stops."""
         tail, path = yield from self.order_players(~walk.picked_N, walk.picked_N, set_function)
         walk.follow(tail, path)
@@ -111,9 +111,7 @@ class Backward(Component, place="search"):
                 yield from self._run_exact_round(state, remaining)
         return [*remaining.tolist(), *state.removed[::-1]], state.path[::-1]
 
-    def _run_exact_round(
-        self, state: "_Elimination", remaining: np.ndarray
-    ) -> Generator[Query, Any, None]:
+    def _run_exact_round(self, state: _Elimination, remaining: np.ndarray) -> Generator[Query, Any]:
         """Rank the removals exactly, and remove the best player and maybe others from `state`.
 
         Only the shortlist, which is the best fraction `share`, is considered. After the best
@@ -130,8 +128,8 @@ class Backward(Component, place="search"):
                 state.remove(player, after)
 
     def _run_estimated_round(
-        self, state: "_Elimination", remaining: np.ndarray, probe: KvFrozen
-    ) -> Generator[Query, Any, None]:
+        self, state: _Elimination, remaining: np.ndarray, probe: KvFrozen
+    ) -> Generator[Query, Any]:
         """Rank the removals with the probe, and remove one or more players.
 
         Each shortlisted player is evaluated exactly, and is removed if it costs nothing or less
@@ -161,7 +159,7 @@ class Backward(Component, place="search"):
         reversed_rows = argsort_descending(values.score_C[::-1])
         return len(values) - 1 - reversed_rows[: self._get_shortlist_size(len(values))]
 
-    def _is_acceptable(self, state: "_Elimination", after: SetValues, min_gain: float) -> bool:
+    def _is_acceptable(self, state: _Elimination, after: SetValues, min_gain: float) -> bool:
         """Return whether a removal adds at least `min_gain` to the score or costs below `risk`."""
         if state.compute_gain(after) >= min_gain - state.set_function.tie:
             return True

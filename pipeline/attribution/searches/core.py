@@ -82,7 +82,7 @@ class Core(Component, place="search"):
 
     def _swap_until_stable(
         self, order: list[int], path: list[SetValues], n_players: int, set_function: SetFunction
-    ) -> Generator[Query, Any, None]:
+    ) -> Generator[Query, Any]:
         """Run rounds of neighbour swaps on `order` and `path` in place, until nothing changes.
 
         At most `MAX_EXCHANGE_ROUNDS` rounds run, and none if `exchange` is None.

@@ -16,7 +16,7 @@ def swap_neighbours(
     n_players: int,
     set_function: SetFunction,
     min_rise: float,
-) -> Generator[Query, Any, None]:
+) -> Generator[Query, Any]:
     """Swap neighbours of an order wherever the swap raises the curve.
 
     Swapping a and b in the order ..., a, b, ... changes only the prefix that ended with a. One

@@ -130,7 +130,7 @@ class PhaseWindow(Component, place="search"):
         accepted: np.ndarray,
         min_gain: float,
         previous_gains: list[float],
-    ) -> Generator[Query, Any, None]:
+    ) -> Generator[Query, Any]:
         """Extend `walk` from `accepted` until no gain reaches `min_gain` or gains fall faster.
 
         It also ends when the walk stops or `accepted` is used up. Only the first players of
@@ -203,7 +203,7 @@ def _list_candidates(walk: Walk, pruned: set[int]) -> np.ndarray:
 
 def _append_remaining(
     set_function: SetFunction, walk: Walk, pruned: set[int]
-) -> Generator[Query, Any, None]:
+) -> Generator[Query, Any]:
     """Rank the remaining players by one evaluation and append them, the pruned players last."""
     remaining = walk.rest
     values = yield from walk.evaluate_candidates(remaining)

@@ -50,7 +50,7 @@ class ProbeErrorFilter:
         self._squared_z_scores.clear()
         self._covariance_NN += self._step_variance * self._step_correlation_NN
 
-    def copy_estimate_from(self, other: "ProbeErrorFilter") -> None:
+    def copy_estimate_from(self, other: ProbeErrorFilter) -> None:
         """Copy another filter's mean and covariance, but keep the learned variance per step."""
         self.mean_N = other.mean_N.copy()
         self._covariance_NN = other._covariance_NN.copy()

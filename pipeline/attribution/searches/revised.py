@@ -80,7 +80,7 @@ class Revised(Component, place="search"):
 
     def _reorder_first_players(
         self, order: list[int], path: list[SetValues], n_players: int, set_function: SetFunction
-    ) -> Generator[Query, Any, None]:
+    ) -> Generator[Query, Any]:
         """Replace the start of `order` and `path` in place if elimination finds a better order.
 
         The start is the first `first` players. Elimination is not tried unless raising their curve

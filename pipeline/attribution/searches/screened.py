@@ -113,7 +113,7 @@ class Screened(Component, place="search"):
         set_function: SetFunction,
         estimate_C: np.ndarray,
         filters: list[ProbeErrorFilter],
-        budget: "SetBudget",
+        budget: SetBudget,
     ) -> Generator[Query, Any, SetValues]:
         """Verify promising candidates, append the best to `walk`, and return its score.
 
@@ -152,7 +152,7 @@ class Screened(Component, place="search"):
         return _take_best(walk, verified, set_function.tie)
 
     def _take_while_saturated(
-        self, walk: Walk, set_function: SetFunction, expected_C: np.ndarray, budget: "SetBudget"
+        self, walk: Walk, set_function: SetFunction, expected_C: np.ndarray, budget: SetBudget
     ) -> Generator[Query, Any, bool]:
         """Take the next top-ranked players for as long as the prediction stays saturated.
 

@@ -46,7 +46,7 @@ class Walk:
         self.singles: SetValues | None = None
         self.done = self._max_picks == 0
 
-    def fork(self) -> "Walk":
+    def fork(self) -> Walk:
         """Return an independent copy that continues from the same state."""
         branch = copy(self)
         branch.picked_N = self.picked_N.copy()
@@ -171,7 +171,7 @@ class Walk:
 
 def append_players(
     walk: Walk, set_function: SetFunction, tail: Sequence[int], n_players: int
-) -> Generator[Query, Any, None]:
+) -> Generator[Query, Any]:
     """Append players whose order is known but whose values are not, until the walk stops.
 
     Args:

@@ -104,7 +104,7 @@ def draw_class_map(
         try:
             reader.read(row["shard"], row["key"], objects.members)
             regions_HW = reader.compute_regions(row)
-        except (ValueError, OSError):  # A report can be written where the dataset is absent.
+        except ValueError, OSError:  # A report can be written where the dataset is absent.
             continue
         pictures.append(reader.pixels_HWC)
         object_HW = _mark_object(objects, reader, class_map.prediction)
@@ -132,6 +132,6 @@ def _mark_object(objects: ObjectLocator, reader: RunImageReader, target: int) ->
         object_HW = objects.outline(
             View(reader.view.image_CHW, reader.preprocessing, sample), target
         )
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return None
     return None if object_HW is None else object_HW.numpy()

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Generator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from statistics import median
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -18,8 +18,7 @@ import torch
 from ...inference.game import Coalitions, Outputs, Query
 from ...inference.game.reduced_precision import ReducedPrecisionQuery
 
-Result = TypeVar("Result")
-SearchCoroutine = Generator["Query | PairedFillQuery", Any, Result]
+type SearchCoroutine[Result] = Generator[Query | PairedFillQuery, Any, Result]
 """A coroutine that yields queries about the game of one image, and returns a result."""
 
 TIE = 1e-5
@@ -94,7 +93,7 @@ class Rule:
         """Whether evidence has log-odds to reach."""
         return math.isfinite(self.min_log_odds)
 
-    def raise_log_odds(self, start: float, share: float) -> "Rule":
+    def raise_log_odds(self, start: float, share: float) -> Rule:
         """Return a rule whose log-odds lie a share of the way from `start` to the whole image's."""
         return replace(self, min_log_odds=start + share * (self.whole_log_odds - start))
 

@@ -157,7 +157,7 @@ def _draw_sets(
         try:
             reader.read(row["shard"], row["key"])
             regions_HW = reader.compute_regions(row)
-        except (ValueError, OSError):
+        except ValueError, OSError:
             continue
         visible = {"evidence": np.isin(regions_HW, row["evidence"])}
         if row["removal"]:

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -40,7 +40,6 @@ AnyFinding = Finding | Concept | Swap
 """A `Shortcut` of any kind. All also have `images` and `summary`."""
 NOT_SEARCHED = "Shortcuts were not looked for."
 MAX_SUSPECTS = 5
-_Shortcut = TypeVar("_Shortcut", bound=Shortcut)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -79,7 +78,7 @@ class StoredFindings:
     @classmethod
     def from_predictions(
         cls, run: RunDir, rows: pa.Table, plugins: Sequence[str], reason: str = NOT_SEARCHED
-    ) -> "StoredFindings":
+    ) -> StoredFindings:
         """Build a result that holds only predictions, for an audit without a shortcut search.
 
         Args:
@@ -238,7 +237,7 @@ def load_findings(
     n_mistakes = _count_mistakes(evidence, units)
     stress_rows = {row.group_name: row for row in map(StressRow.read, stress.to_pylist())}
 
-    def complete(shortcut: _Shortcut, **values: Any) -> _Shortcut:
+    def complete[Found: Shortcut](shortcut: Found, **values: Any) -> Found:
         """Return a copy of a shortcut with its stored accuracy-loss test and `values` filled in."""
         row = stress_rows.get(shortcut.id, StressRow())
         example = list(zip(row.example_pictures, row.example_predictions, strict=True))

@@ -63,7 +63,7 @@ class Gains:
     topics: Sequence[Topic] = ()
     summary: Sequence[str] = ()
 
-    def put_before(self, audited: "Gains") -> "Gains":
+    def put_before(self, audited: Gains) -> Gains:
         """Return these gains of the field images, followed by those of the audited images."""
         costs = [cost._replace(is_judged=False) for cost in audited.costs]
         accuracies = [cost.rate.describe() for cost in costs if cost.setting == "accuracy"]

@@ -24,7 +24,7 @@ class Layer(NamedTuple):
         """Apply the layer to features with any number of leading axes."""
         return torch.nn.functional.linear(features_BD, self.weight_KD, self.bias_K)
 
-    def scale(self, factor: float) -> "Layer":
+    def scale(self, factor: float) -> Layer:
         """Return the layer whose logits are a multiple of this layer's."""
         return Layer(factor * self.weight_KD, None if self.bias_K is None else factor * self.bias_K)
 

@@ -63,7 +63,7 @@ class LabelledImages:
     @classmethod
     def select(
         cls, rows: pa.Table, units: Units, confidence: float, threshold: float | None = None
-    ) -> "LabelledImages":
+    ) -> LabelledImages:
         """Keep the rows that have a label."""
         names = list_image_names(rows)
         outcomes = Classifications.from_rows(rows, units.number_images(names)).apply_threshold(
@@ -93,7 +93,7 @@ class LabelledImages:
         return np.unique(self.label_n, return_inverse=True)
 
     @cached_property
-    def sampled(self) -> "LabelledImages":
+    def sampled(self) -> LabelledImages:
         """The images that have features, which are all unless the dataset is large."""
         is_sampled_n = mark_sampled(self.rows)
         if is_sampled_n.all():
@@ -101,14 +101,14 @@ class LabelledImages:
         rows = self.rows.drop_columns(["cells", "heat"])  # No verdict reads them.
         return replace(self, rows=rows).keep(is_sampled_n)
 
-    def keep(self, is_kept_n: np.ndarray) -> "LabelledImages":
+    def keep(self, is_kept_n: np.ndarray) -> LabelledImages:
         """Return some of the images."""
         if is_kept_n.all():
             return self
         rows, names = self.rows.filter(is_kept_n), list(compress(self.names, is_kept_n))
         return replace(self, rows=rows, names=names, outcomes=self.outcomes.select(is_kept_n))
 
-    def drop(self, images: Collection[ImageName]) -> "LabelledImages":
+    def drop(self, images: Collection[ImageName]) -> LabelledImages:
         """Return all images but the given ones."""
         return self.keep(~self.mark(images)) if images else self
 

@@ -100,7 +100,7 @@ class _StratifiedTest:
         self._size_K, self._wrong_K = self._count(np.flatnonzero(is_included_n))
         self._error_rate_K = self._wrong_K / self._size_K.clip(1)
 
-    def exclude(self, candidate: _Candidate) -> "_StratifiedTest":
+    def exclude(self, candidate: _Candidate) -> _StratifiedTest:
         """Return the same test without the images of a candidate."""
         is_included_n = self._is_included_n.copy()
         is_included_n[_list_members(self._images, candidate)] = False

@@ -2,14 +2,13 @@
 
 import dataclasses
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
-Options = TypeVar("Options")
 Settings = Mapping[str, object]
 """Settings that are only passed on. Code that needs their values calls `read_options`."""
 
 
-def read_options(options_class: type[Options], settings: Mapping[str, Any]) -> Options:
+def read_options[Options](options_class: type[Options], settings: Mapping[str, Any]) -> Options:
     """Build a dataclass from the validated settings that have the names of its fields.
 
     Other settings are ignored, and a field without a setting keeps its default. A field whose type

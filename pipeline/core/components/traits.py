@@ -1,9 +1,6 @@
 """Typed access to the optional members of components, which need not share a base class."""
 
 from dataclasses import dataclass
-from typing import Generic, TypeVar
-
-Value = TypeVar("Value")
 
 
 @dataclass(frozen=True)
@@ -13,7 +10,7 @@ class Traits:
     component: object
 
 
-class Trait(Generic[Value]):
+class Trait[Value]:
     """The component's member of the same name, or a default if it has none.
 
     It is read on demand, because a property may import a package that a reader of results lacks.

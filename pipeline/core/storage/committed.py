@@ -90,7 +90,7 @@ class CommittedIndex:
         wanted: WantedRows,
         order_fingerprints: Sequence[str] = (),
         part_names: Sequence[str] | None = None,
-    ) -> "CommittedIndex":
+    ) -> CommittedIndex:
         """Build the index by reading only the identity and status columns of the Parquet files.
 
         With the order fingerprint of each wanted row, the index also records stored rows whose
@@ -120,7 +120,7 @@ class CommittedIndex:
 
     def with_orders_from(
         self, run: RunDir, wanted: WantedRows, order_fingerprints: Sequence[str]
-    ) -> "CommittedIndex":
+    ) -> CommittedIndex:
         """Return a new index that also has the orders in the rows of another run.
 
         Those rows never count as finished. `wanted` must be the same as for this index.

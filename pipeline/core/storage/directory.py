@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -24,7 +24,6 @@ from .row_kind import RowKind
 
 logger = logging.getLogger(__name__)
 
-Result = TypeVar("Result")
 
 READ_THREADS = 16
 """The number of parts that are read in parallel. An object store is slow but very concurrent."""
@@ -214,7 +213,7 @@ class RunDir(Storage):
             self._metadata_by_path[path] = encoded
         return self._metadata_by_path[path]
 
-    def map_part_tables(
+    def map_part_tables[Result](
         self,
         columns: Sequence[str],
         function: Callable[[str, pa.Table], Result],
@@ -233,7 +232,7 @@ class RunDir(Storage):
 
         return self.map_part_paths(read_and_apply, part_names)
 
-    def map_batches(
+    def map_batches[Result](
         self, columns: Sequence[str], function: Callable[[pa.Table], Result], fingerprint: str
     ) -> list[Result]:
         """Apply a function to the successful rows with a fingerprint, a few hundred at a time.
@@ -253,7 +252,7 @@ class RunDir(Storage):
 
         return [result for results in self.map_part_paths(apply) for result in results]
 
-    def map_part_paths(
+    def map_part_paths[Result](
         self, function: Callable[[str], Result], part_names: Sequence[str] | None = None
     ) -> list[Result]:
         """Apply a function to the path of each part (a Parquet file) in parallel threads.

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any
 
 import fsspec
 
@@ -20,7 +20,6 @@ from .written_files import RECEIPTS_FOLDER, WrittenFiles, needs_receipt
 
 logger = logging.getLogger(__name__)
 
-Container = TypeVar("Container")
 
 TEMPORARY_NAME_PATTERN = re.compile(r"\.(.+)\.[0-9a-f]{32}")
 """Matches the name of a local file while it is being written. Group 1 is its final name."""
@@ -87,7 +86,7 @@ class Storage:
             return names
         return [name for name in names if not TEMPORARY_NAME_PATTERN.fullmatch(name)]
 
-    def read_optional_json(
+    def read_optional_json[Container](
         self, name: str, container: Callable[[], Container], *, rebuilt_by: str = ""
     ) -> Container:
         """Read a small JSON file, or return an empty container if the file is missing.

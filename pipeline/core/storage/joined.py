@@ -22,7 +22,7 @@ class JoinedDatasets:
         self._joined = {json.dumps(stored, sort_keys=True): joined for stored, joined in pairs}
 
     @classmethod
-    def load(cls, directory: Storage) -> "JoinedDatasets":
+    def load(cls, directory: Storage) -> JoinedDatasets:
         """Read the record, which is empty in a directory that was not joined."""
         return cls(directory.read_optional_json(DATASETS_FILE, list))
 

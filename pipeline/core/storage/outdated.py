@@ -73,7 +73,7 @@ class OutdatedRows:
                 is_outdated_R |= (group_R == group) & has_key[key_R]
         return is_outdated_R
 
-    def adopt_locations(self, other: "OutdatedRows") -> None:
+    def adopt_locations(self, other: OutdatedRows) -> None:
         """Learn which shards another directory has seen, so that a run notices their removal."""
         for location, shards in other._shards_by_location.items():
             known = self._shards_by_location.get(location, ())

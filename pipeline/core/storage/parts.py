@@ -317,7 +317,7 @@ def _upgrade_footer(encoded: bytes) -> bytes:
         raise pa.ArrowInvalid("its metadata is not a mapping")  # `open_part` quotes this.
     try:
         provenances = split_footer(footer)
-    except (AttributeError, KeyError, TypeError):
+    except AttributeError, KeyError, TypeError:
         raise pa.ArrowInvalid(f"its {OTHERS_KEY} are damaged") from None
     return encode_metadata(build_footer(list(map(upgrade_provenance, provenances))))
 

@@ -226,5 +226,5 @@ def _derive_input_facts(provenance: Mapping[str, Any]) -> dict[str, Any]:
         sources = dict.fromkeys(given, GIVEN)
         unknown = Source("unknown", "an earlier release")
         return encode_facts(describe_input(provenance["preprocessing"], sources, unknown))
-    except (KeyError, TypeError, AttributeError):  # Readers also open damaged or foreign files.
+    except KeyError, TypeError, AttributeError:  # Readers also open damaged or foreign files.
         return {}

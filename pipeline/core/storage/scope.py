@@ -51,7 +51,7 @@ class ScopeEntry:
         stored: StoredSettings,
         wanted: Sequence[Sequence[Any]],
         keys_by_shard: Mapping[str, pa.Array],
-    ) -> "ScopeEntry":
+    ) -> ScopeEntry:
         """Request some rows under the names with which they were stored."""
         provenance = {"class_names": None, "metric_list": None, **stored.provenance}
         return cls(
@@ -63,7 +63,7 @@ class ScopeEntry:
         """The typed view of the provenance."""
         return StoredSettings.parse(self.provenance)
 
-    def replace_settings(self, **changes: object) -> "ScopeEntry":
+    def replace_settings(self, **changes: object) -> ScopeEntry:
         """Return the entry of a command that had other values for some settings."""
         config = {**self.provenance["config"], **changes}
         return replace(self, provenance={**self.provenance, "config": config})
@@ -78,10 +78,10 @@ class RowScope:
 
     entries: tuple[ScopeEntry, ...] = ()
 
-    def __or__(self, other: "RowScope") -> "RowScope":
+    def __or__(self, other: RowScope) -> RowScope:
         return RowScope(self.entries + other.entries)
 
-    def open(self, out: str, kind: RowKind) -> "RunView":
+    def open(self, out: str, kind: RowKind) -> RunView:
         """Open a run directory for reading these rows and no others."""
         return RunView(out, kind, self, is_restricted=True)
 

@@ -71,12 +71,12 @@ class Selection:
         text += f" of the split {self.split}" if self.split else ""
         return text + (f" in the list {self.keys}" if self.keys else "")
 
-    def is_skewed(self, coverage: "Coverage") -> bool:
+    def is_skewed(self, coverage: Coverage) -> bool:
         """Check whether `limit` has taken the first images, and has missed classes in that way."""
         is_cut = self.seed is None and self.limit is not None and self.limit == coverage.n_images
         return is_cut and coverage.lacks_classes
 
-    def includes(self, other: "Selection") -> bool:
+    def includes(self, other: Selection) -> bool:
         """Check whether the settings alone show that all images of `other` are chosen too."""
         if not self.is_sample:
             own_splits, other_splits = (set(str(x.split).split("+")) for x in (self, other))

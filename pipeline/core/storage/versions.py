@@ -50,7 +50,7 @@ class RowVersion:
         """The revisions of all trials."""
         return self.order_results | self.metric_results
 
-    def has_same_source(self, other: "RowVersion") -> bool:
+    def has_same_source(self, other: RowVersion) -> bool:
         """Check whether two versions differ at most in their trials and in the code's names."""
         own, others = ([x.fingerprint, *sorted(x.code.values())] for x in (self, other))
         return own == others

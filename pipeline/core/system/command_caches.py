@@ -2,15 +2,13 @@
 
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Any, TypeVar, cast
-
-Function = TypeVar("Function", bound=Callable[..., Any])
+from typing import Any, cast
 
 MAX_ENTRIES = 256
 _clear_functions: list[Callable[[], None]] = []
 
 
-def cache_for_command(function: Function) -> Function:
+def cache_for_command[Function: Callable[..., Any]](function: Function) -> Function:
     """Cache a function that reads the user's files, or that warns once."""
     cached = lru_cache(MAX_ENTRIES)(function)
     _clear_functions.append(cached.cache_clear)

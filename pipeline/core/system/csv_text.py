@@ -39,7 +39,7 @@ def format_csv(columns: Sequence[str], records: Iterable[Mapping[str, Any]]) -> 
     return buffer.getvalue()
 
 
-def format_arrow_csv(table: "pa.Table") -> bytes:
+def format_arrow_csv(table: pa.Table) -> bytes:
     """Format a table without nested columns as CSV, with all text quoted."""
     import pyarrow as pa
     import pyarrow.csv

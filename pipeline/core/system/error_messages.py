@@ -38,7 +38,7 @@ def translate_errors(context: str, fix: str = "") -> Iterator[None]:
     """
     try:
         yield
-    except (UsageError, RunError):
+    except UsageError, RunError:
         raise
     except Exception as error:
         cause = getattr(error, "strerror", None) or format_one_line(error)

@@ -101,7 +101,7 @@ def _link_exclusively(source: str, destination: str) -> None:
     """Make `source` available as `destination`, or raise FileExistsError if that exists."""
     try:
         os.link(source, destination)
-    except (FileExistsError, FileNotFoundError):
+    except FileExistsError, FileNotFoundError:
         raise
     except OSError:  # exFAT, Windows shares and mounted drives have no hard links.
         _rename_exclusively(source, destination)

@@ -26,7 +26,7 @@ def open_progress_bar(
     stream = file or sys.stderr
     try:
         columns, rows = os.get_terminal_size(stream.fileno())
-    except (AttributeError, OSError, ValueError):
+    except AttributeError, OSError, ValueError:
         columns = rows = 0
     if columns and rows:
         options["dynamic_ncols"] = True

@@ -4,14 +4,12 @@ import logging
 import random
 import time
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from ...errors import UsageError
 from .error_messages import end_sentence, format_one_line
 
 logger = logging.getLogger(__name__)
 
-Result = TypeVar("Result")
 RETRY_DELAYS_S: Sequence[float] = (0.5, 1, 2, 4)
 PERMANENT_ERRORS = (
     UsageError,
@@ -28,7 +26,7 @@ def may_be_transient(error: Exception) -> bool:
     return not isinstance(error, PERMANENT_ERRORS) and "Credentials" not in type(error).__name__
 
 
-def call_with_retries(
+def call_with_retries[Result](
     action: Callable[[], Result],
     *,
     delays_s: Sequence[float] | None = None,

@@ -7,14 +7,12 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from threading import Lock
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import torch
 
-Value = TypeVar("Value")
 
-
-class SharedSetting(Generic[Value]):
+class SharedSetting[Value]:
     """A process-wide setting that blocks in several threads can override at the same time.
 
     If each block restored what it had found, overlapping blocks would leave an override behind.

@@ -105,7 +105,7 @@ def build_annotations_table(annotations: Mapping[ImageName, Annotation]) -> pa.T
 def _load_annotations(run: RunDir) -> dict[ImageName, Annotation]:
     try:
         table = load_table(run, ANNOTATIONS_FILE_STEM).select(SCHEMA.names)
-    except (FileNotFoundError, KeyError, pa.ArrowInvalid):  # The data set is read instead.
+    except FileNotFoundError, KeyError, pa.ArrowInvalid:  # The data set is read instead.
         return {}
     records = zip(*(column.to_pylist() for column in table.columns), strict=True)
     return {record[:3]: Annotation(*record[3:]) for record in records}

@@ -151,7 +151,7 @@ class BestMethod:
             line += f". {self.more_images_text}"
         return line
 
-    def rename(self, format_title: Callable[[str], str]) -> "BestMethod":
+    def rename(self, format_title: Callable[[str], str]) -> BestMethod:
         """Return a copy whose sentences use other titles for the methods."""
         rivals = [replace(rival, title=format_title(rival.title)) for rival in self.rivals]
         return replace(self, title=format_title(self.title), rivals=rivals)

@@ -44,7 +44,7 @@ class GroupLabels(NamedTuple):
     measure: str = ""
 
     @classmethod
-    def from_row(cls, row: GroupKey) -> "GroupLabels":
+    def from_row(cls, row: GroupKey) -> GroupLabels:
         """Select the labels of a summary or of a comparison."""
         return cls(**{label: row[label] for label in cls._fields if label in row})
 

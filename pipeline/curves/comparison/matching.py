@@ -189,7 +189,7 @@ class MatchedRows:
         counts = _count_methods(rows) - _count_methods(rows.take(self.against_indices_P))
         return {method: counts[method] for method in sorted(against.methods)}
 
-    def drop_reused_heatmaps(self) -> tuple["MatchedRows", list[str]]:
+    def drop_reused_heatmaps(self) -> tuple[MatchedRows, list[str]]:
         """Drop the pairs whose heatmap file is the same for other weights, and say so.
 
         Such a pair would show no drift whatever the weights do. `UsageError` is raised if no other
@@ -310,7 +310,7 @@ def filter_rows(rows: pa.Table, where: RowFilter, option: str) -> pa.Table:
             column_type = column_type.value_type
         try:
             value_set = pa.array(values, column_type)
-        except (pa.ArrowException, TypeError, ValueError):
+        except pa.ArrowException, TypeError, ValueError:
             raise UsageError(
                 f"{option}: {column}={value} has the wrong type. Give a value of type "
                 f"{column_type}."

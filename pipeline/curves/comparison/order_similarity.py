@@ -22,7 +22,7 @@ class Orders(NamedTuple):
     length_n: np.ndarray
 
     @classmethod
-    def from_lists(cls, orders: pa.Array, n_players: int) -> "Orders":
+    def from_lists(cls, orders: pa.Array, n_players: int) -> Orders:
         """Convert the column `order`. A null is an empty order."""
         length_n = np.asarray(orders.value_lengths().fill_null(0))
         rows, positions = np.nonzero(np.arange(n_players) < length_n[:, None])

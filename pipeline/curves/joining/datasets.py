@@ -5,7 +5,7 @@ import logging
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import combinations, product
-from typing import Any, TypeVar
+from typing import Any
 
 from ...core.storage.joined import JoinedDatasets
 from ...core.system.counts import format_count
@@ -20,7 +20,6 @@ from .index import RowIndex, list_distinct
 logger = logging.getLogger(__name__)
 
 Settings = Mapping[str, Any]
-Value = TypeVar("Value")
 
 
 def join_datasets(index: RowIndex, plugins: Sequence[str]) -> JoinedDatasets:
@@ -84,7 +83,7 @@ def check_image_names(index: RowIndex) -> None:
         )
 
 
-def keep_distinct(values: Iterable[Value]) -> list[Value]:
+def keep_distinct[Value](values: Iterable[Value]) -> list[Value]:
     """Remove the repetitions among values that JSON can hold."""
     return list({json.dumps(value, sort_keys=True): value for value in values}.values())
 
@@ -149,5 +148,5 @@ def _list_images(
         data = build_dataset({"dataset": dataset, "plugins": plugins})
         images = {(x.shard, key) for x, _ in data.select_samples() for key in x.keys.to_pylist()}
         return images, dict(zip(data.shard_names(), data.urls(), strict=False))
-    except (UsageError, OSError):
+    except UsageError, OSError:
         return set(), {}

@@ -30,7 +30,7 @@ class Column(NamedTuple):
         """Return a mask of the rows that have one of some values."""
         return np.array([value in wanted for value in self.values], bool)[self.code_N]
 
-    def map(self, function: Callable[[Any], Hashable]) -> "Column":
+    def map(self, function: Callable[[Any], Hashable]) -> Column:
         """Derive another column, with one call for each distinct value."""
         codes: dict[Hashable, int] = {}
         new_codes = [codes.setdefault(function(value), len(codes)) for value in self.values]

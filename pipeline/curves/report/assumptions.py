@@ -69,7 +69,7 @@ def draw_input(
         reader.read(shard, key)
     except UsageError:
         raise
-    except (ValueError, OSError):  # The gallery names the images that cannot be read.
+    except ValueError, OSError:  # The gallery names the images that cannot be read.
         return None
     return _draw_current_image(reader, key)
 

@@ -4,7 +4,7 @@ import math
 import textwrap
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ...analysis.report.file_names import slugify_distinctly
 from ...analysis.report.tables import (
@@ -46,7 +46,6 @@ QUANTITY_STYLES = {
     "deletion_saving": ("patches saved in deletion", "z.1f"),
     **{name: (title, "z.0%") for name, title in SHARES.items()},
 }
-_Item = TypeVar("_Item")
 
 
 class SweepView(NamedTuple):
@@ -65,7 +64,7 @@ class SweepView(NamedTuple):
     fingerprints: Collection[str] = ()
 
 
-def number_stems(stem: str, items: Iterable[_Item]) -> dict[str, _Item]:
+def number_stems[Item](stem: str, items: Iterable[Item]) -> dict[str, Item]:
     """Return numbered file names without extensions, such as `results` and `results_2`."""
     return {stem if i == 1 else f"{stem}_{i}": item for i, item in enumerate(items, start=1)}
 

@@ -171,7 +171,7 @@ def read_segmented_image(gallery: Gallery, row: GalleryRow) -> tuple[np.ndarray,
         return reader.pixels_HWC, reader.compute_regions(row)
     except UsageError:
         raise
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return None
 
 

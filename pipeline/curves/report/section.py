@@ -162,7 +162,7 @@ def _render_html(
     metric_charts: Sequence[MetricCharts],
     pair_views: Sequence[PairView],
     picture_lines: Mapping[str, Sequence[Sequence[PictureLine]]],
-    protocols: Sequence["_Protocol"],
+    protocols: Sequence[_Protocol],
 ) -> Markup:
     """Fill the template section.html."""
     aggregate = views.aggregate

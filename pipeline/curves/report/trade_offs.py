@@ -69,7 +69,7 @@ class Plot(NamedTuple):
     panels: Sequence[Panel]
     heading: str = ""
 
-    def select_methods(self, methods: Collection[str]) -> "Plot":
+    def select_methods(self, methods: Collection[str]) -> Plot:
         """Keep only some methods, and the panels that have any of them."""
         panels = (
             panel._replace(series=[x for x in panel.series if x.method in methods])
@@ -195,7 +195,7 @@ def _describe_bars(aggregate: TableAggregate) -> str:
     return f"The bars are {100 * aggregate.confidence:g}% intervals, set slightly apart."
 
 
-def draw_plot(plot: Plot, colours: Mapping[str, str], width_inches: float) -> "Figure":
+def draw_plot(plot: Plot, colours: Mapping[str, str], width_inches: float) -> Figure:
     """Draw the panels above a shared legend. Each quantity of the x-axis begins a new row."""
     import matplotlib
     from matplotlib.figure import Figure
@@ -230,7 +230,7 @@ def draw_plot(plot: Plot, colours: Mapping[str, str], width_inches: float) -> "F
     return figure
 
 
-def _draw_panel(axes: "Axes", panel: Panel, styles: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
+def _draw_panel(axes: Axes, panel: Panel, styles: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
     """Draw the means with their intervals, and return the lines by name for the legend."""
     from matplotlib.transforms import offset_copy
 
@@ -269,7 +269,7 @@ def _spread_equal_positions(all_series: Sequence[Series]) -> list[float]:
     return shifts
 
 
-def _scale_axis(axes: "Axes", values: Iterable[float], *, is_swept: bool) -> None:
+def _scale_axis(axes: Axes, values: Iterable[float], *, is_swept: bool) -> None:
     """Use a logarithmic axis for a wide range, with a linear part if it must show 0."""
     ordered = sorted(values)
     smallest = next((x for x in ordered if x > 0), math.inf)

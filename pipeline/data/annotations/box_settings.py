@@ -72,5 +72,5 @@ def _update_record(content: bytes, list_fields: Callable[[Any], dict[str, Any]])
         record = json.loads(content)
         fields = list_fields(record)
         return json.dumps(record | fields).encode() if fields else content
-    except (ValueError, TypeError, AttributeError, RecursionError):
+    except ValueError, TypeError, AttributeError, RecursionError:
         return content

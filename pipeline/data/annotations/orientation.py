@@ -55,7 +55,7 @@ def _infer_view(
         header = _read_local_header(ref)
         with open_image(header) as image:
             orientation, (width, height) = read_orientation(image, header), image.size
-    except (OSError, ValueError):  # A damaged image is reported when its row is computed.
+    except OSError, ValueError:  # A damaged image is reported when its row is computed.
         return None
     if orientation == UPRIGHT:
         return None

@@ -114,7 +114,7 @@ class TableBoxes:
             box_set.images.append(image)
             try:
                 add_objects(image, value, self._class_names)
-            except (ValueError, TypeError):
+            except ValueError, TypeError:
                 raise UnclearBoxesError(
                     f"Expected a bbox of four numbers for each object in {box_set.source}, but "
                     f"row {row} holds {str(value)[:80]}. Give the boxes with dataset.boxes=<path>."

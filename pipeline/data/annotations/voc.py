@@ -55,7 +55,7 @@ def parse_xml(file: Path) -> ElementTree.Element:
     with translate_errors(f"{file} is not readable XML", "Correct or remove the file."):
         try:
             return ElementTree.fromstring(file.read_bytes())
-        except (ElementTree.ParseError, ValueError):  # The declared encoding may be wrong.
+        except ElementTree.ParseError, ValueError:  # The declared encoding may be wrong.
             return ElementTree.fromstring(read_annotation_text(file).lstrip())
 
 

@@ -119,7 +119,7 @@ def _stat_image(entry: Entry) -> tuple[int, str] | None:
         return len(entry.image), hashlib.sha256(entry.image).hexdigest()
     try:
         status = os.stat(entry.image)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except OSError as error:
         raise UsageError(

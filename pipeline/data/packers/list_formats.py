@@ -76,7 +76,7 @@ def _parse_json(path: Path, line_number: int, text: str, required_type: type, ex
     """Parse JSON text, and raise UsageError if it is invalid or not of the required type."""
     try:
         value = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise build_line_error(path, line_number, text, "JSON") from None
     if not isinstance(value, required_type):
         raise build_line_error(path, line_number, text, expected)

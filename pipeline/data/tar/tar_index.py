@@ -146,7 +146,7 @@ def deserialize_index(raw: bytes) -> IndexContent | None:
         with pa.ipc.open_stream(stream_bytes) as stream:
             metadata = json.loads((stream.schema.metadata or {})[b"index"])
             samples = stream.read_next_batch()
-    except (ValueError, KeyError, TypeError, StopIteration, pa.ArrowException):
+    except ValueError, KeyError, TypeError, StopIteration, pa.ArrowException:
         return None
     if not samples.schema.equals(INDEX_SCHEMA) or not isinstance(metadata, dict):
         return None

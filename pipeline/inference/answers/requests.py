@@ -2,7 +2,7 @@
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -24,8 +24,6 @@ from ..engine.device import to_device
 from ..masking import count_image_tokens
 from .base import Answer, AnswerInput, AnswerTarget
 
-Result = TypeVar("Result")
-
 
 def request_question(
     answer: Answer, image_CHW: Tensor, sample: Sample | None, target: AnswerTarget
@@ -43,7 +41,7 @@ def request_question(
     return question_or_error
 
 
-def attach_question(
+def attach_question[Result](
     question: Question, coroutine: Generator[Request, Reply, Result]
 ) -> Generator[Request, Reply, Result]:
     """Run a coroutine so that the network answers `question` in all of its requests."""
@@ -98,7 +96,7 @@ class _RowsWithQuestion(NamedTuple):
     def __len__(self) -> int:
         return len(self.rows)
 
-    def take(self, indices: np.ndarray) -> "_RowsWithQuestion":
+    def take(self, indices: np.ndarray) -> _RowsWithQuestion:
         """Return the rows at these indices, with the same question."""
         return _RowsWithQuestion(self.rows.take(indices), self.question)
 

@@ -21,7 +21,7 @@ class BatchRows(Protocol):
 
     def __len__(self) -> int: ...
 
-    def take(self, indices: np.ndarray, /) -> "BatchRows":
+    def take(self, indices: np.ndarray, /) -> BatchRows:
         """Select some of the rows."""
         ...
 
@@ -94,7 +94,7 @@ class ProgramWrapper:
 class ObjectRows(tuple):
     """Batch rows that are arbitrary Python objects."""
 
-    def take(self, indices: np.ndarray, /) -> "ObjectRows":
+    def take(self, indices: np.ndarray, /) -> ObjectRows:
         """Return the objects at these indices."""
         return ObjectRows(self[i] for i in indices.tolist())
 

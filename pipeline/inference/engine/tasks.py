@@ -3,11 +3,9 @@
 from collections.abc import Callable, Generator
 from concurrent.futures import Future
 from dataclasses import dataclass
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from .programs import BatchRows, Program
-
-Result = TypeVar("Result")
 
 
 @dataclass(frozen=True)
@@ -21,7 +19,7 @@ class Request:
     rows: BatchRows
     sets = 0
 
-    def at(self, context: Any) -> "Request":
+    def at(self, context: Any) -> Request:
         """Return this request unchanged, so that it can serve as a `Query` of a game."""
         return self
 
@@ -63,7 +61,7 @@ def run_in_pool(task: Task, submit: Callable[..., Future]) -> PooledTask:
             step = submit(task.send, reply)
 
 
-def map_requests(
+def map_requests[Result](
     coroutine: Generator[Any, Any, Result], transform: Callable[[Any], Any]
 ) -> Generator[Any, Any, Result]:
     """Run a coroutine, and transform each of its requests before passing it on.

@@ -7,7 +7,7 @@ the deletion side of a score leave the same players visible.
 from bisect import bisect_right
 from collections.abc import Generator
 from dataclasses import replace
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -17,10 +17,8 @@ from .definition import build_end_coalitions
 from .outputs import Outputs
 from .queries import Coalitions, Query, drop_unrequested_outputs
 
-Result = TypeVar("Result")
 
-
-def cache_coalitions(
+def cache_coalitions[Result](
     coroutine: Generator[Query, Any, Result], n_players: int, ends: Outputs | None = None
 ) -> Generator[Query, Any, Result]:
     """Run a coroutine, and answer the coalitions that it repeats from a cache.
@@ -70,7 +68,9 @@ class CoalitionCache:
         self._answers.append(outputs)
         self._first_row_numbers.append(stop)
 
-    def serve(self, coroutine: Generator[Query, Any, Result]) -> Generator[Query, Any, Result]:
+    def serve[Result](
+        self, coroutine: Generator[Query, Any, Result]
+    ) -> Generator[Query, Any, Result]:
         """Run a coroutine, and pass on only its other queries and its uncached coalitions."""
         answer = None
         while True:

@@ -54,7 +54,7 @@ class Outputs:
         n_classes: int = 0,
         entropy_C: Tensor | None = None,
         features_CD: Tensor | None = None,
-    ) -> "Outputs":
+    ) -> Outputs:
         """Build `Outputs` from the logits, log-odds and prediction of each coalition.
 
         Args:
@@ -75,7 +75,7 @@ class Outputs:
         return cls(classes, read_CR, n_classes, features_CD, entropy_C is not None)
 
     @classmethod
-    def cat(cls, parts: Sequence["Outputs"]) -> "Outputs":
+    def cat(cls, parts: Sequence[Outputs]) -> Outputs:
         """Concatenate the outputs of several queries.
 
         Args:
@@ -192,7 +192,7 @@ class Outputs:
     def __len__(self) -> int:
         return len(self.read_CR)
 
-    def __getitem__(self, rows: Any) -> "Outputs":
+    def __getitem__(self, rows: Any) -> Outputs:
         features_CD = None if self.features_CD is None else self.features_CD[rows]
         read_CR = self.read_CR[rows]
         return Outputs(

@@ -52,7 +52,7 @@ class CoalitionRows(NamedTuple):
     def __len__(self) -> int:
         return self.coalitions_CN.shape[0]
 
-    def take(self, indices: np.ndarray) -> "CoalitionRows":
+    def take(self, indices: np.ndarray) -> CoalitionRows:
         """Return the same image with only the coalitions at the given indices."""
         selected_CN = torch.from_numpy(self.coalitions_CN.numpy()[indices])
         return CoalitionRows(self.prepared, selected_CN, self.readout)

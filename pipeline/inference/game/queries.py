@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Generator
 from dataclasses import dataclass, replace
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from torch import Tensor
 
@@ -10,8 +10,6 @@ from ..engine import Program, Request
 from ..players import View
 from .definition import Game
 from .outputs import Outputs
-
-Result = TypeVar("Result")
 
 
 class Query(Protocol):
@@ -22,7 +20,7 @@ class Query(Protocol):
         """The number of coalitions that this query counts towards the cost of a method."""
         ...
 
-    def at(self, context: "GameContext") -> Request:
+    def at(self, context: GameContext) -> Request:
         """Convert the query into a request for the engine."""
         ...
 
@@ -34,7 +32,7 @@ GameCoroutine = Generator[Query, Any, Any]
 class GameContext(Protocol):
     """The image, masking and classes of a game, which are needed to evaluate its coalitions."""
 
-    def request(self, query: "Coalitions") -> Request:
+    def request(self, query: Coalitions) -> Request:
         """Build an engine request with one row for each coalition. Its answer is `Outputs`."""
         ...
 
@@ -109,7 +107,7 @@ def drop_unrequested_outputs(outputs: Outputs, query: Coalitions) -> Outputs:
     return outputs
 
 
-def count_coalitions(
+def count_coalitions[Result](
     coroutine: Generator[Query, Any, Result],
 ) -> Generator[Query, Any, tuple[Result, int]]:
     """Run a coroutine, and return its result and the number of coalitions that it evaluated."""

@@ -12,7 +12,7 @@ coroutines as well, so call them with `yield from` inside an engine task::
 from collections import defaultdict
 from collections.abc import Callable, Generator
 from dataclasses import replace
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -41,8 +41,7 @@ from .program import (
 )
 from .queries import Coalitions, GameContext, Query, VariantGameQuery
 
-Result = TypeVar("Result")
-EngineCoroutine = Generator[Request, Reply, Result]
+type EngineCoroutine[Result] = Generator[Request, Reply, Result]
 """A coroutine that yields engine requests, is sent their replies, and returns a result."""
 PLAIN_FILLS = (Zero, Black, Blur, RiseBlur)
 """Under these maskings, the empty image does not depend on the players, so games can share it."""
@@ -180,7 +179,7 @@ class ImageSession:
             mixed_dtype=self.model.mixed_dtype if self.model.is_mixed else None,
         )
 
-    def play(
+    def play[Result](
         self, coroutine: Generator[Query, Any, Result], masking: Masking
     ) -> EngineCoroutine[tuple[Result, CoroutineCost]]:
         """Run a coroutine through the engine, and return its result and the cost of its queries.
@@ -221,7 +220,7 @@ class ImageSession:
         lengths = masking.lengths(self.model, self._prepared[masking], coalitions_CN)
         return int(np.max(lengths))
 
-    def with_players(self, regions_HW: Tensor, view: View | None = None) -> "ImageSession":
+    def with_players(self, regions_HW: Tensor, view: View | None = None) -> ImageSession:
         """Create a session for the same sample with other players, and optionally another image.
 
         It inherits the classes and the outputs for the full image.

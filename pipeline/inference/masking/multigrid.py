@@ -63,7 +63,7 @@ def fill_harmonically(
     return filled_BCHW
 
 
-def _refine(grid: "Grid", tolerance: float, *, stops_early: bool) -> None:
+def _refine(grid: Grid, tolerance: float, *, stops_early: bool) -> None:
     """Improve the estimate of the hidden pixels in place, by conjugate gradients.
 
     A finished channel takes steps of zero, so its result does not depend on the other channels. A

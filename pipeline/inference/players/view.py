@@ -49,7 +49,7 @@ class View:
     draws: DonorSource | None = None
     partners: Sequence[Donor] | None = None
 
-    def with_image(self, image_CHW: Tensor) -> "View":
+    def with_image(self, image_CHW: Tensor) -> View:
         """Copy this view with other pixels.
 
         Args:

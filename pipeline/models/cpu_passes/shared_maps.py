@@ -95,7 +95,7 @@ class Sharing:
         first_twin_BHW = np.bitwise_count(~self.twins_BHW & (self.twins_BHW - np.uint64(1)))
         return np.take_along_axis(number_BHW, first_twin_BHW, 0)
 
-    def follow(self, window: Window) -> "Sharing":
+    def follow(self, window: Window) -> Sharing:
         """Return the sharing after a layer: rows are twins if they were twins in the whole window.
 
         The result is this object itself if the layer reads each position on its own.
@@ -112,7 +112,7 @@ class Sharing:
         own_B11 = _build_row_bits(len(twins_BHW))[:, None, None]
         return Sharing(twins_BHW & (own_B11 | (own_B11 - np.uint64(1))))
 
-    def intersect(self, other: "Sharing") -> "Sharing":
+    def intersect(self, other: Sharing) -> Sharing:
         """Return the sharing of a value that depends on two maps of the same shape.
 
         The result is this object itself if `other` changes nothing.

@@ -66,7 +66,7 @@ class LanguageInputs:
         self.prompt = lru_cache(PROMPT_CACHE_SIZE)(self._build_prompt)
         self._layout_by_size: dict[tuple[int, int], PixelLayout] = {}
 
-    def __deepcopy__(self, memo: Any) -> "LanguageInputs":
+    def __deepcopy__(self, memo: Any) -> LanguageInputs:
         return self
 
     @property
@@ -176,7 +176,7 @@ class LanguageInputs:
         for layout in layouts:
             try:
                 pixels = layout(x_1CHW)
-            except (RuntimeError, TypeError):  # The size is not divisible into patches.
+            except RuntimeError, TypeError:  # The size is not divisible into patches.
                 continue
             if pixels.shape != expected.shape:
                 continue

@@ -104,7 +104,7 @@ def is_segmentation_output(output: Any) -> bool:
     """
     try:
         logits = extract_logit_maps(output)
-    except (AttributeError, KeyError):
+    except AttributeError, KeyError:
         return False
     return isinstance(logits, Tensor) and logits.ndim == 4 and min(logits.shape[2:]) > 1
 

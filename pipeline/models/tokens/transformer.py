@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import cached_property, partial
 from itertools import pairwise
 from threading import RLock
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -20,8 +20,6 @@ from ..classifier_head import HeadReachedError
 from ..layers import make_example_image, replace_submodule
 from . import openclip_vit, timm, torchvision_vit, transformers_vit
 from .network import ExampleGetter, TokenNetwork, replace_forward
-
-Result = TypeVar("Result")
 
 ROUNDING_TOLERANCES = {torch.float32: 1e-3, torch.float64: 1e-6}
 """How much a different summation order may change features, relative to the largest feature."""
@@ -288,7 +286,7 @@ def _capture_network_input(body: nn.Module, path: str, x_BCHW: Tensor) -> Tensor
     )
 
 
-def _run_in_new_thread(measure: Callable[[], Result], fallback: Result) -> Result:
+def _run_in_new_thread[Result](measure: Callable[[], Result], fallback: Result) -> Result:
     """Run a measurement in its own thread, and return `fallback` if it fails.
 
     A new thread has PyTorch's default gradient mode, and the caller's FLOP counter does not see its

@@ -43,7 +43,7 @@ class Adapter:
     directory: Path
 
     @classmethod
-    def find(cls, path: str) -> "Adapter | None":
+    def find(cls, path: str) -> Adapter | None:
         """Recognise an adapter.
 
         It returns the adapter, or None if the path does not lead to one.

@@ -142,7 +142,7 @@ def _read_metadata(file: Path) -> dict[str, Any]:
             metadata = stored.metadata() or {}
             names = filter(BUFFER_NAME.fullmatch, stored.keys())
             buffers = _read_buffers((name, stored.get_tensor(name)) for name in names)
-    except (OSError, SafetensorError):  # Loading the weights reports the damaged file.
+    except OSError, SafetensorError:  # Loading the weights reports the damaged file.
         return {}
     return {key: _parse_json_or_text(text) for key, text in metadata.items()} | buffers
 

@@ -50,7 +50,7 @@ class PickledArray:
                 return None
             values = content if isinstance(content, list) else dtype.decode(content)
             return [] if 0 in shape else values if shape else values[0]
-        except (AttributeError, LookupError, TypeError, ValueError):
+        except AttributeError, LookupError, TypeError, ValueError:
             return None
 
 
@@ -58,7 +58,7 @@ def decode_scalar(dtype: PickledDtype, content: Any = None) -> Any:
     """Return a scalar as a plain value, because it may be the key of a dictionary."""
     try:
         return (dtype.decode(content) or [PickledArray()])[0]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return PickledArray()
 
 

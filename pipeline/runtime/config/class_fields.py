@@ -62,7 +62,7 @@ def read_dataclass_fields(target: str) -> Mapping[str, FieldInfo] | None:
         return None
     fields: dict[str, FieldInfo] = {}
     for base in reversed(class_node.bases):
-        base_name = ast.unparse(base).partition("[")[0]  # Drop the parameters of `Generic[T]`.
+        base_name = ast.unparse(base).partition("[")[0]  # Drop the arguments of a generic class.
         fields |= read_dataclass_fields(f"{module_name}.{base_name}") or {}
     if not any("dataclass" in ast.unparse(decorator) for decorator in class_node.decorator_list):
         return fields
@@ -139,7 +139,7 @@ def _evaluate(expression: ast.expr, fallback: Any, module_name: str = "") -> Any
             namespace[name] = _evaluate(definition, fallback=object) if is_alias else object
     try:
         return eval(compile(ast.Expression(expression), "", "eval"), namespace)
-    except (TypeError, AttributeError, NameError):
+    except TypeError, AttributeError, NameError:
         return fallback
 
 

@@ -297,7 +297,7 @@ def _assign_value(
     may_add = kind.accepts_any_key or has_plus
     try:
         OmegaConf.update(config, name, value, merge=True, force_add=may_add)
-    except (ConfigAttributeError, ConfigKeyError):
+    except ConfigAttributeError, ConfigKeyError:
         raise explain_unknown_setting(name, defaults) from None
     except (OmegaConfBaseException, ValueError, TypeError) as error:
         raise explain_hydra_error(error, "", defaults) from None

@@ -60,7 +60,7 @@ def read_command_history(out: str) -> str:
     if "://" not in out:  # A local file is read without the storage layer, which is slow to import.
         try:
             return Path(out, COMMAND_FILE).expanduser().read_text("utf8", "surrogateescape")
-        except (FileNotFoundError, NotADirectoryError, RuntimeError):
+        except FileNotFoundError, NotADirectoryError, RuntimeError:
             return ""
     from ...core.storage import Storage
 

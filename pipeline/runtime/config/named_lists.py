@@ -36,7 +36,7 @@ class NamedList(NamedTuple):
     entries: dict[str, Entry]
 
     @classmethod
-    def read(cls, setting: str, overrides: Sequence[str]) -> "NamedList | None":
+    def read(cls, setting: str, overrides: Sequence[str]) -> NamedList | None:
         """Read the last list that some arguments give, or return None if they give none."""
         pairs = (override.lstrip("+").partition("=") for override in overrides)
         texts = [text for key, _, text in pairs if key == setting]

@@ -37,7 +37,7 @@ class SettingKind(NamedTuple):
     accepts_text: bool = False
     accepts_number: bool = False
     accepts_list: bool = False
-    element: "SettingKind | None" = None
+    element: SettingKind | None = None
     accepts_any_key: bool = False
 
 

@@ -47,7 +47,7 @@ def _is_reachable(address: str) -> bool:
         return False
     try:
         socket.create_connection((host.strip("[]"), int(port)), timeout=CONNECT_TIMEOUT_S).close()
-    except (OSError, OverflowError):
+    except OSError, OverflowError:
         return False
     return True
 

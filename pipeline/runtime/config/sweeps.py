@@ -103,7 +103,7 @@ def _check_range(text: str, sweep: RangeSweep) -> None:
     """Raise UsageError unless a range has from 1 to `MAX_CELLS` values, without listing more."""
     try:
         n_values = sum(1 for _ in islice(sweep.range(), MAX_CELLS + 1))
-    except (ArithmeticError, HydraException, ValueError):  # The step is 0, or a bound is NaN.
+    except ArithmeticError, HydraException, ValueError:  # The step is 0, or a bound is NaN.
         n_values = 0
     if not n_values:
         raise UsageError(f"{text}: This range has no values. Write range(<start>,<stop>,<step>).")

@@ -79,7 +79,7 @@ class Driver:
         pool: WorkerPool,
         report_progress: Callable[[Status], None],
         check_lock: Callable[[], None],
-        stop: "StopSignal | EarlyStopping",
+        stop: StopSignal | EarlyStopping,
         take_spans: Callable[[Worklist], list[Span]] = Worklist.take_spans,
     ):
         self.settings = settings

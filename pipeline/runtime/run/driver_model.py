@@ -38,7 +38,7 @@ class DriverModel:
         self._weights_by_files: dict[str, set[str]] = {}
         self._announced_matches: set[str] = set()
 
-    def load(self, settings: Settings, device: str = "cpu") -> "Model":
+    def load(self, settings: Settings, device: str = "cpu") -> Model:
         """Return the model of a run, reusing the previous run's if it is equal.
 
         Only a run without Ray asks for a GPU, whose copy then serves its trials and its worker.
@@ -58,13 +58,13 @@ class DriverModel:
             self._models[device] = load_configured_model(settings, device)
         return self._models[device]
 
-    def open_trials(self, run: "RunDir") -> "Trials":
+    def open_trials(self, run: RunDir) -> Trials:
         """Return the trials that the runs with this model share in a directory."""
         from .user_code.trials import Trials
 
         return self._trials.setdefault(run.out, Trials(run))
 
-    def open_examiner(self, settings: Settings, work: "Work", device: str) -> "Examiner":
+    def open_examiner(self, settings: Settings, work: Work, device: str) -> Examiner:
         """Return an examiner in this process, given the work of the settings on the CPU."""
         from .user_code.examiner import Examiner
         from .user_code.trial_calls import TrialCalls
@@ -73,7 +73,7 @@ class DriverModel:
         model = self.load(settings, device)
         return Examiner(work.kind.study, settings, model, calls, work if device == "cpu" else None)
 
-    def check_files(self, work: "Work") -> None:
+    def check_files(self, work: Work) -> None:
         """Say how files such as heatmaps match the images, and refuse them for a second model."""
         for subwork in work.subworks:
             _check_external_files(subwork)
@@ -94,7 +94,7 @@ class DriverModel:
                 )
             weights.add(work.model.weights_hash)
 
-    def check_labels(self, settings: Settings, work: "Work") -> list[str]:
+    def check_labels(self, settings: Settings, work: Work) -> list[str]:
         """Check each model against each dataset once, and return the new warnings.
 
         Steps have no `label_check`, and skip it.
@@ -113,7 +113,7 @@ class DriverModel:
         return warnings
 
 
-def _check_external_files(work: "Work") -> None:
+def _check_external_files(work: Work) -> None:
     """Let the players, also those of a method, and the metric match their files with the images."""
     methods = getattr(work, "methods", None)
     owners = [work, *(methods.values() if isinstance(methods, Mapping) else ())]

@@ -27,7 +27,7 @@ def translate_write_errors(out: str) -> Iterator[None]:
     """
     try:
         yield
-    except (UsageError, RunError):
+    except UsageError, RunError:
         raise
     except Exception as error:  # Each store's client has exception classes of its own.
         cause = f"{type(error).__name__}: {format_one_line(error)}"

@@ -142,13 +142,13 @@ class Plan:
         }
 
 
-def build_plan(work: "Work", settings: Settings) -> Plan:
+def build_plan(work: Work, settings: Settings) -> Plan:
     """List the results of any study's work. `UserCode.add_versions` adds the user's code."""
     from ...studies.base.work.provenance import describe_class_names
 
     class_names = describe_class_names(work)
 
-    def plan_subwork(subwork: "Work") -> PlannedSubwork:
+    def plan_subwork(subwork: Work) -> PlannedSubwork:
         own = subwork.select_settings(settings)
         results = (
             PlannedResult(

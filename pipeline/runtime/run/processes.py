@@ -47,5 +47,5 @@ def _read_start_time_without_proc(pid: int) -> str | None:
         if process.status() in (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD):
             return None
         return f"{process.create_time():.2f}"
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return None

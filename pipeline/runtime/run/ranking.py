@@ -31,8 +31,8 @@ MAX_COUNTED_IMAGES = 256
 def settle_ranking(
     run: RunDir,
     settings: Settings,
-    work: "Work",
-    get_layout: "Callable[[], ActorLayout]",
+    work: Work,
+    get_layout: Callable[[], ActorLayout],
     n_images: int = 0,
 ) -> Choice:
     """Decide in which arithmetic a search for evidence ranks its candidates.
@@ -76,7 +76,7 @@ def replace_ranking(settings: Mapping[str, Any], precision: str) -> Settings:
     return {**settings, "engine": {**settings["engine"], "ranking": precision}}
 
 
-def _read_stored_precisions(run: RunDir, options: ModelOptions, work: "Work") -> set[str]:
+def _read_stored_precisions(run: RunDir, options: ModelOptions, work: Work) -> set[str]:
     """Return the ranking precisions of the stored rows with this model and kind of masking."""
     recover_staging(run)
     return {
@@ -92,7 +92,7 @@ def _drops_tokens(masking: Settings | None) -> bool:
     return str((masking or {}).get("_target_")).endswith(".TokenDrop")
 
 
-def _is_run_worth_a_fast_copy(work: "Work", n_images: int) -> bool:
+def _is_run_worth_a_fast_copy(work: Work, n_images: int) -> bool:
     """Return whether a run computes enough to repay converting its model to int8 or 16 bits."""
     if work.data.slice is not None and not n_images:  # All slices must make the same choice.
         n_images = work.data.count_selected()

@@ -148,7 +148,7 @@ class RunSession(ExitStack):
         *,
         record: SettingsRecorder,
         cells: int = 1,
-        on_worklist: "Callable[[Worklist], None] | None" = None,
+        on_worklist: Callable[[Worklist], None] | None = None,
         images: int = 0,
         on_scope: Callable[[RowScope], None] | None = None,
         record_scope: bool = True,
@@ -233,7 +233,7 @@ class RunSession(ExitStack):
             save_cached_plan(run.directory, cache_key, replace(plan, statement=statement))
         return outcome
 
-    def check(self, settings: Settings) -> "Work":
+    def check(self, settings: Settings) -> Work:
         """Run the tests with which `complete` begins, except for the check against the labels.
 
         All code runs in this process, and nothing is written.
@@ -294,7 +294,7 @@ class RunSession(ExitStack):
         total = self.compute_total_outcome()
         return replace(total, max_failed=outcomes[0].max_failed, scope=RowScope(entries))
 
-    def load_model(self, settings: Settings) -> "Model":
+    def load_model(self, settings: Settings) -> Model:
         """Load the model before the first run, for a caller whose other settings depend on it.
 
         The result is the driver's CPU copy, which `complete` uses too. An embedded Ray starts
@@ -331,9 +331,7 @@ class RunSession(ExitStack):
         )
         return merge_outcomes(self.study.outcomes, sum(counts_by_out, RowCounts()))
 
-    def _build_checked_work(
-        self, run: _Run
-    ) -> "tuple[_Run, Work, Sites, Iterable[ShardSelection]]":
+    def _build_checked_work(self, run: _Run) -> tuple[_Run, Work, Sites, Iterable[ShardSelection]]:
         """Build the work of a run, and test its settings, its files and its assumptions."""
         from ...preflight.assumptions import check_assumptions  # It imports PyTorch.
 
@@ -352,7 +350,7 @@ class RunSession(ExitStack):
             check_assumptions(work)
         return run, work, sites, selections
 
-    def _open_sites(self, run: _Run, work: "Work") -> "Sites":
+    def _open_sites(self, run: _Run, work: Work) -> Sites:
         """Decide where the user's code is tried. Nothing is started or called yet.
 
         A worker also answers for later runs without such code, because it keeps any patch.
@@ -372,7 +370,7 @@ class RunSession(ExitStack):
         wait_for_pool = partial(self._workers.wait_for_pool, run.settings)
         return Sites(WorkerSite(run.study.name, run.settings, wait_for_pool, self.stop), local)
 
-    def _try_own_code(self, run: _Run, work: "Work", code: UserCode, sites: "Sites") -> None:
+    def _try_own_code(self, run: _Run, work: Work, code: UserCode, sites: Sites) -> None:
         """Run the user's code on one image, and then lock the run directory."""
         trials = self.model.open_trials(run.directory)
         code.run_trials(trials, run.settings, work, sites)
@@ -381,7 +379,7 @@ class RunSession(ExitStack):
             code.run_trials(trials, run.settings, work, sites)
 
     def _record_run(
-        self, run: _Run, subworks: "Sequence[Work | PlannedSubwork]", data: Shards, statement: str
+        self, run: _Run, subworks: Sequence[Work | PlannedSubwork], data: Shards, statement: str
     ) -> None:
         """Lock the run directory, store the checked settings, and say what the run assumes."""
         subwork_settings = [subwork.select_settings(run.settings) for subwork in subworks]
@@ -430,11 +428,11 @@ class RunSession(ExitStack):
             max_failed=run.options.max_failed,
         )
 
-    def _settle_ranking(self, run: _Run, work: "Work") -> "tuple[_Run, Work]":
+    def _settle_ranking(self, run: _Run, work: Work) -> tuple[_Run, Work]:
         """Return the run and its work with `engine.ranking` replaced by the chosen precision."""
         from .ranking import replace_ranking, settle_ranking
 
-        def get_layout() -> "ActorLayout":
+        def get_layout() -> ActorLayout:
             """Return the planned workers once Ray is connected."""
             layout = self._workers.wait_for_pool(run.settings).layout
             self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
@@ -454,7 +452,7 @@ class RunSession(ExitStack):
         self,
         run: _Run,
         rows: CurrentRows,
-        inspector: "Inspector",
+        inspector: Inspector,
         selections: Iterable[ShardSelection],
     ) -> Outcome:
         """Find the missing rows in the locked run directory, compute them, and count the result.
@@ -491,7 +489,7 @@ class RunSession(ExitStack):
         computed = replace(computed, scope=scope)
         return self._conclude(run, rows.plan, worklist, computed, early_stopping)
 
-    def _build_early_stopping(self, run: _Run, work: "Work") -> "EarlyStopping | None":
+    def _build_early_stopping(self, run: _Run, work: Work) -> EarlyStopping | None:
         """Return the sequential test that the `until` settings request, or None without one."""
         if not run.options.stops_early:
             return None
@@ -503,7 +501,7 @@ class RunSession(ExitStack):
         return EarlyStopping(run.directory, subwork, run.options.until or {}, self.stop)
 
     def _compute_missing_rows(
-        self, run: _Run, worklist: Worklist, early_stopping: "EarlyStopping | None"
+        self, run: _Run, worklist: Worklist, early_stopping: EarlyStopping | None
     ) -> Outcome:
         """Let the workers compute a worklist. The outcome has an error if they were stopped.
 
@@ -576,7 +574,7 @@ class RunSession(ExitStack):
         plan: Plan,
         worklist: Worklist,
         computed: Outcome,
-        early_stopping: "EarlyStopping | None",
+        early_stopping: EarlyStopping | None,
     ) -> Outcome:
         """Count the stored rows, and build the final outcome.
 
@@ -634,7 +632,7 @@ def _raise_early_end(outcome: Outcome) -> Outcome:
     return outcome
 
 
-def _format_statement(run: _Run, work: "Work") -> str:
+def _format_statement(run: _Run, work: Work) -> str:
     """Return the lines on the model, its input and the masking. Only the main job has them."""
     from ...studies.base.statement import state_work
 
@@ -642,7 +640,7 @@ def _format_statement(run: _Run, work: "Work") -> str:
     return state_work(run.settings, work).format_text() if is_main_job else ""
 
 
-def _check_settings(run: _Run, work: "Work", sites: "Sites") -> None:
+def _check_settings(run: _Run, work: Work, sites: Sites) -> None:
     """Try the settings on the CPU, unless that calls a plugin's method or this process has a GPU.
 
     A worker with a GPU tries them in any case.

@@ -68,7 +68,7 @@ class SpeedAdvisor:
         try:
             with announce_if_slow("Waiting for a worker, which times mixed precision ..."):
                 trial = request_trial(pool, study, dict(settings), self._stop)
-        except (ClusterLostError, RunStoppedError):
+        except ClusterLostError, RunStoppedError:
             raise
         except Exception as error:
             cause = end_sentence(describe_worker_error(error))
@@ -81,7 +81,7 @@ class SpeedAdvisor:
                 print(describe_trial(trial), flush=True)
 
 
-def describe_trial(trial: "PrecisionTrial") -> str:
+def describe_trial(trial: PrecisionTrial) -> str:
     """State the gain of mixed precision and the change of the outputs."""
     if problem := trial.describe_problem():
         return f"engine.precision=mixed would be refused. {problem}"

@@ -78,7 +78,7 @@ class Status:
         """Whether the total is known and every image is done."""
         return self.total_is_known and self.done >= self.images
 
-    def add_previous(self, previous: "Status", cell_name: str, *, pending_cells: int) -> "Status":
+    def add_previous(self, previous: Status, cell_name: str, *, pending_cells: int) -> Status:
         """Combine this run's progress with that of the earlier runs of the same command.
 
         `cell_name` is empty outside a sweep. `pending_cells` counts the runs that will follow.
@@ -100,7 +100,7 @@ class Status:
             pending_cells=pending_cells,
         )
 
-    def scale_to(self, images: int) -> "Status":
+    def scale_to(self, images: int) -> Status:
         """Extend the totals to more images, assuming the same forward passes per image.
 
         A status without images, or with at least that many, is returned unchanged.

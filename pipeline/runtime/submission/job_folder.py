@@ -35,7 +35,7 @@ class SubmissionFolder:
         """The name of the job in a scheduler's queue."""
         return self.id.replace("/", "-")
 
-    def get_child(self, name: str) -> "SubmissionFolder":
+    def get_child(self, name: str) -> SubmissionFolder:
         """Return the directory of a part of this submission."""
         return replace(self, id=f"{self.id}/{name}")
 

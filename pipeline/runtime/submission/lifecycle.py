@@ -10,14 +10,12 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from typing import TypeVar
 
 from ...core.system.exit_statuses import VERDICT_STATUSES
 from ...core.system.retry import call_with_retries
 from ...errors import RunError, UsageError
 from .backend import Backend, Job, Log, State
 
-Result = TypeVar("Result")
 FAILED_LOG_LINES = 20
 """The number of lines from the end of a failed job's log that are shown if it was not followed."""
 LOG_ANCHOR_LINES = 3
@@ -231,7 +229,7 @@ def _format_numbered_id(id: str, number: int) -> str:
     return id if number == 1 else f"{id}-{number}"
 
 
-def _query_patiently(query: Callable[[], Result], id: str, log: Log) -> Result:
+def _query_patiently[Result](query: Callable[[], Result], id: str, log: Log) -> Result:
     """Return the result of a query to a backend, retrying on `RunError` for `MAX_OUTAGE_S`.
 
     A job survives an outage of its backend, so the wait for the job should survive it too.

@@ -206,7 +206,7 @@ def _query_accounting(number: str, *options: str) -> str:
     selection = [*cluster_options, f"--jobs={job_id}", "--allocations"]
     try:
         return run_slurm("sacct", "--noheader", "--parsable2", *selection, *options)
-    except (RunError, UsageError):
+    except RunError, UsageError:
         return ""
 
 

@@ -68,7 +68,7 @@ class Adaptive:
                 f"one of {', '.join(columns)}."
             )
 
-    def resolve_direction(self, study: Study, settings: Mapping[str, Any]) -> "Adaptive":
+    def resolve_direction(self, study: Study, settings: Mapping[str, Any]) -> Adaptive:
         """Return the strategy with the metric's `direction`, unless the user has set another."""
         if settings.get("curve_points") and self.measure.startswith("auc_"):
             raise UsageError(
@@ -155,7 +155,7 @@ class Adaptive:
 
     def _open_study(
         self, journal: Path, axes: Sequence[Axis], settings: Mapping[str, Any]
-    ) -> "optuna.Study":
+    ) -> optuna.Study:
         """Load or create the Optuna study whose name is the fingerprint of this search.
 
         `UsageError` is raised if Optuna cannot be imported.
@@ -214,7 +214,7 @@ def _remove_swept_settings(settings: Mapping[str, Any], options: set[str]) -> An
     return remaining
 
 
-def _suggest_value(trial: "optuna.Trial", axis: Axis) -> str:
+def _suggest_value(trial: optuna.Trial, axis: Axis) -> str:
     """Return Optuna's value for an axis as text. A resumed trial gets its earlier value again."""
     if axis.values:
         return str(trial.suggest_categorical(axis.option, list(axis.values)))

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 CELL_RECORDS_FILE = "sweep.json"
 
 
-def save_cell_records(storage: "Storage", cells: Sequence[CellRecord]) -> None:
+def save_cell_records(storage: Storage, cells: Sequence[CellRecord]) -> None:
     """Add cells to those that earlier sweeps have stored, without creating duplicates."""
     distinct = {
         json.dumps([cell.options, sorted(cell.fingerprints.values())], sort_keys=True): asdict(cell)
@@ -25,7 +25,7 @@ def save_cell_records(storage: "Storage", cells: Sequence[CellRecord]) -> None:
     call_with_retries(lambda: storage.write(storage.path(CELL_RECORDS_FILE), content.encode()))
 
 
-def load_cell_records(storage: "Storage") -> list[CellRecord]:
+def load_cell_records(storage: Storage) -> list[CellRecord]:
     """Read the cells of all sweeps in a run directory. Without a sweep, the list is empty."""
     path = storage.path(CELL_RECORDS_FILE)
     try:

@@ -141,7 +141,7 @@ class _SweepRunner:
             total = session.compute_total_outcome()
             return SweepResult(cells=results, total=total, search_cell=search_cell)
 
-    def _choose_metric(self, strategy: Adaptive, cell: Combination) -> "DecidingMetric":
+    def _choose_metric(self, strategy: Adaptive, cell: Combination) -> DecidingMetric:
         """Choose one metric for all trials, although only some of them may run a search."""
         from ..run.deciding_metric import choose_deciding_metric
 

@@ -30,7 +30,7 @@ ROW_DIRECTORIES = ["results", "audit", "masks"]
 @contextmanager
 def track_evaluation(
     settings: Mapping[str, Any], known_values: Mapping[str, Any] | None = None
-) -> Iterator[Callable[["Outcome"], None]]:
+) -> Iterator[Callable[[Outcome], None]]:
     """Track the evaluation that runs inside this context, unless tracking is disabled.
 
     The context gives a function to call with the outcome. `known_values` are results that are
@@ -75,7 +75,7 @@ class EvaluationTracker:
         if self._tracker is not None:
             close_without_raising(self._tracker, failed=error is not None)
 
-    def log_outcome(self, outcome: "Outcome") -> None:
+    def log_outcome(self, outcome: Outcome) -> None:
         """Log the totals, and the files of rows as an artifact, unless no image was computed."""
         if self._watcher is None or not outcome.computed_images:
             return

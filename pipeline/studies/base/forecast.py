@@ -16,10 +16,10 @@ class Forecast(Protocol):
         """Name a setting that would save many forward passes, or return an empty text."""
         ...
 
-    def divide_forwards(self) -> "dict[Masking, float]":
+    def divide_forwards(self) -> dict[Masking, float]:
         """Divide the image's estimated forward passes among the maskings that they run under."""
         ...
 
-    def sample_passes(self, refs: "Sequence[SampleRef]") -> "PassSample | None":
+    def sample_passes(self, refs: Sequence[SampleRef]) -> PassSample | None:
         """Prepare the readable images for timing, or return None if they cannot be timed."""
         ...

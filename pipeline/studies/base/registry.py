@@ -75,8 +75,8 @@ class Study:
 
 
 def build_work(
-    study: str, settings: Mapping[str, Any], device: str = "cpu", model: "Model | None" = None
-) -> "Work":
+    study: str, settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None
+) -> Work:
     """Build the per-image computation of a study from the settings of its job.
 
     `device` is used only if no loaded `model` is given.
@@ -101,9 +101,7 @@ def build_work(
     return _import_study_module(study, "build").build(settings, device, model)
 
 
-def build_forecast(
-    work: "Work", requested: "RequestedRows", known: "RequestedRows"
-) -> "Forecast | None":
+def build_forecast(work: Work, requested: RequestedRows, known: RequestedRows) -> Forecast | None:
     """Return the forecast for an image's rows and stored orders. Only the main job has one."""
     if work.kind.study != "curves":
         return None

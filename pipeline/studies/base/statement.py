@@ -106,7 +106,7 @@ class Statement:
         ]
 
 
-def state_work(settings: Mapping[str, Any], work: "Work") -> Statement:
+def state_work(settings: Mapping[str, Any], work: Work) -> Statement:
     """Collect the facts of a run that has no rows yet, from the metadata that these will get."""
     describer, results = Describer(settings.get("plugins", ())), []
     for subwork in work.subworks:

@@ -33,7 +33,7 @@ class Chart:
     quantity: str
     axis: str
     x_G: np.ndarray
-    lines: "Mapping[str, Band]"
+    lines: Mapping[str, Band]
     legend: Mapping[str, str] = field(default_factory=dict)
     title: str = ""
     number: int = 1
@@ -124,8 +124,8 @@ class StudySummary:
     name: str
     rows: Sequence[Mapping[str, Any]]
     terminal_text: str
-    build_section: "Callable[..., Section]"
-    tables: "Mapping[str, Table]" = field(default_factory=dict)
+    build_section: Callable[..., Section]
+    tables: Mapping[str, Table] = field(default_factory=dict)
     charts: Sequence[Chart] = ()
     numbers: Mapping[str, float] = field(default_factory=dict)
     extra_files: Mapping[str, pa.Table | None] = field(default_factory=dict)

@@ -139,7 +139,7 @@ class _MethodStatistics:
         self.summary |= columns.compute()
         return MaskGroup(summary=self.summary, name=self.name, fractions=self._compute_fractions())
 
-    def add_comparison_with(self, base: "_MethodStatistics") -> None:
+    def add_comparison_with(self, base: _MethodStatistics) -> None:
         """Compare this method's consistency with that of a base method, and store it in `summary`.
 
         Consistency is the similarity between the masks of repeated trials on one image. For each

@@ -39,7 +39,7 @@ from pixel_quorum.inference.engine import Engine
 from pixel_quorum.models import Model, build_resize_config
 from pixel_quorum.studies.base import AggregationOptions
 from tests.audits.findings.replaying import repeat_tests, run_coroutine
-from tests.support.files import DATA_FILTER, encode, write_tar
+from tests.support.files import encode, write_tar
 from tests.support.findings import InProcessSession, search_for_findings
 from tests.support.processes import JobProcess, run_job
 
@@ -246,7 +246,7 @@ def test_masks_and_other_boxes_and_another_order_give_the_same_result(stored, da
 def test_the_name_of_a_folder_dataset_changes_no_result(dataset, tmp_path):
     with tarfile.open(dataset["shards"]) as tar:
         for index in range(2 * PER_CLASS):
-            tar.extract(f"{index}.png", tmp_path / "photos" / str(index % 2), **DATA_FILTER)
+            tar.extract(f"{index}.png", tmp_path / "photos" / str(index % 2))
     folder = {"_target_": "pixel_quorum.data.unpacked.Images", "path": str(tmp_path / "photos")}
     session = InProcessSession(build_model(grass=2))
     first, second = (

@@ -42,7 +42,7 @@ def classes():
 def fingerprint_defaults(component_class):
     try:
         return compute_fingerprint(describe_component(component_class()))
-    except (TypeError, UsageError):
+    except TypeError, UsageError:
         return None
 
 

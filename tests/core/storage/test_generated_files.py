@@ -113,7 +113,7 @@ def check_foreign_part(tmp_path, columns, metadata) -> None:
         table = table.replace_schema_metadata({METADATA_KEY: metadata})
         buffer = io.BytesIO()
         pq.write_table(table, buffer)
-    except (pa.ArrowException, UnicodeEncodeError, OverflowError):
+    except pa.ArrowException, UnicodeEncodeError, OverflowError:
         return  # Arrow cannot store these columns.
     run_all_readers(write_run(tmp_path, buffer.getvalue()))
 

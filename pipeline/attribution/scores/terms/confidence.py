@@ -65,7 +65,7 @@ class Confidence(Component):
             return _compute_entropy_confidence(seen.shown)
         return self._compute_evidential_confidence(_load_head(self.head), seen.shown)
 
-    def _compute_evidential_confidence(self, head: "_EvidentialHead", outputs: Outputs) -> Tensor:
+    def _compute_evidential_confidence(self, head: _EvidentialHead, outputs: Outputs) -> Tensor:
         """Apply the head to the features, and return 1 minus its uncertainty (C,)."""
         features_CD = outputs.features_CD
         assert features_CD is not None
@@ -79,7 +79,7 @@ class Confidence(Component):
         evidence_CK = (self._get_scale(head) * logits_CK).clamp(-10, 10).exp()
         return 1 - evidence_CK.shape[1] / (evidence_CK + 1).sum(1)
 
-    def _get_scale(self, head: "_EvidentialHead") -> float:
+    def _get_scale(self, head: _EvidentialHead) -> float:
         """Return the `scale` setting, or the head's stored scale if the setting is None."""
         return head.scale if self.scale is None else self.scale
 

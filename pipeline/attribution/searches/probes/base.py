@@ -21,7 +21,7 @@ class Probe(Protocol):
         """Return whether all candidates must be evaluated exactly after `step` picks."""
         ...
 
-    def open(self, value: SetFunction, game: Game) -> "ProbeEstimator":
+    def open(self, value: SetFunction, game: Game) -> ProbeEstimator:
         """Create the estimator for one image. It may keep state from step to step."""
         ...
 

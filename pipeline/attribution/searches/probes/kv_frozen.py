@@ -2,7 +2,7 @@
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 import numpy as np
 
@@ -14,8 +14,6 @@ from ..candidates import build_candidate_sets
 from ..walk import Walk
 from .base import get_current_value
 from .frozen_tokens import FrozenTokenQuery
-
-Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -59,7 +57,7 @@ class KvFrozen(Component, place="search.probe"):
         """
         return FrozenTokenQuery(coalitions, self.share)
 
-    def open(self, value: SetFunction, game: Game) -> "KvFrozenEstimator":
+    def open(self, value: SetFunction, game: Game) -> KvFrozenEstimator:
         """Return an estimator that remembers the gains of its last pass."""
         return KvFrozenEstimator(self, value, game.n_players)
 
@@ -92,7 +90,7 @@ class KvFrozenEstimator:
         return get_current_value(walk) + self._gain_N[candidates]
 
 
-def run_with_probe(
+def run_with_probe[Result](
     coroutine: Generator[Query, Any, Result], probe: KvFrozen
 ) -> Generator[Any, Any, Result]:
     """Wrap a coroutine so that a probe estimates its coalitions instead of evaluating them."""

@@ -36,7 +36,7 @@ class Stale(Component, place="search.probe"):
         is_refresh = self.refresh is not None and (step - self.first + 1) % self.refresh == 0
         return step < self.first or is_refresh
 
-    def open(self, value: SetFunction, game: Game) -> "StaleEstimator":
+    def open(self, value: SetFunction, game: Game) -> StaleEstimator:
         """Return an estimator that needs no information about the image."""
         return StaleEstimator()
 

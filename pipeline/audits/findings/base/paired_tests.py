@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import zip_longest
-from typing import Any, TypeVar
+from typing import Any
 
 from ....inference.game.session import EngineCoroutine
 from ..editing.class_probe import ClassProbe
@@ -85,15 +85,12 @@ class PairedShortcut(Shortcut):
         }
 
 
-_Paired = TypeVar("_Paired", bound=PairedShortcut)
-
-
 def count_hypothesis_tests(shortcuts: Iterable[PairedShortcut]) -> int:
     """Count the hypothesis tests, finished or not, that the p values must be corrected for."""
     return sum(len(entry.unfinished_tests.union(entry.effects)) for entry in shortcuts)
 
 
-def add_p_values(shortcuts: Sequence[_Paired], n_tests: int) -> list[_Paired]:
+def add_p_values[Paired: PairedShortcut](shortcuts: Sequence[Paired], n_tests: int) -> list[Paired]:
     """Return the shortcuts with p values that are corrected for multiple testing.
 
     The correction covers all `n_tests` planned tests, and a test that stopped early gets the value

@@ -126,7 +126,7 @@ class StepRunner:
         return self._inputs.write_json(values)
 
     @property
-    def _inputs(self) -> "StepInputs":
+    def _inputs(self) -> StepInputs:
         """The writer of the steps' input files in the run directory."""
         return StepInputs(self.run, "findings")
 

@@ -74,7 +74,7 @@ class ClassImages:
         members: The images of `group["tried"]`.
     """
 
-    def __init__(self, work: "ClassWork", group: Group):
+    def __init__(self, work: ClassWork, group: Group):
         self.work = work
         self.group = group
         records = [ImageRecord(*values) for values in group["tried"]]

@@ -3,15 +3,13 @@
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import islice
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ..rows import ImageRecord
 from ..sampling import has_context
 
-_Image = TypeVar("_Image")
 
-
-class Trio(NamedTuple, Generic[_Image]):
+class Trio[Member](NamedTuple):
     """An image with its two partners.
 
     Attributes:
@@ -20,9 +18,9 @@ class Trio(NamedTuple, Generic[_Image]):
         other: An image that is not of the shortcut's class.
     """
 
-    image: _Image
-    carrier: _Image
-    other: _Image
+    image: Member
+    carrier: Member
+    other: Member
 
 
 class TrioPlanner:

@@ -43,7 +43,7 @@ class Impact(NamedTuple):
     p_value: float = 1.0
 
     @classmethod
-    def count(cls, total: int, outcomes: _Outcomes, misses: _Outcomes = ()) -> "Impact":
+    def count(cls, total: int, outcomes: _Outcomes, misses: _Outcomes = ()) -> Impact:
         """Count the misclassified images that editing a shortcut corrects, and run a sign test.
 
         `outcomes` describes false positives from which the shortcut was removed, and `misses` false

@@ -104,7 +104,7 @@ def has_feature_map(model: Model) -> bool:
     size = model.preprocessing["input_size"]
     try:
         _, _, maps_1Dhw, _ = _inspect(model, torch.zeros(1, *size).to(model.device, model.dtype))
-    except (UsageError, RuntimeError, AttributeError, IndexError):
+    except UsageError, RuntimeError, AttributeError, IndexError:
         return False
     return min(maps_1Dhw.shape[2:]) >= MIN_CELLS_PER_SIDE
 

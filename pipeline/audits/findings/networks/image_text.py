@@ -98,7 +98,7 @@ def match_texts(
 
 def _run_cached(
     kind: str,
-    program: "_DetectionProgram | _MatchProgram",
+    program: _DetectionProgram | _MatchProgram,
     rows: Sequence[Any],
     keys: Sequence[Sequence[bytes]],
 ) -> EngineCoroutine[list[np.ndarray]]:

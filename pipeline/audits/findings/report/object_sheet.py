@@ -36,7 +36,7 @@ def draw_hidden_objects(run: RunDir, stored: StoredFindings) -> list[dict[str, s
             # The row has the model's index of the class, whereas the reader has the dataset's.
             sample = replace(sample, label=target, class_names=reader.class_names)
             object_HW = objects.locate(View(image_CHW, reader.preprocessing, sample), target)
-        except (ValueError, OSError):  # A report can be written where the dataset is absent.
+        except ValueError, OSError:  # A report can be written where the dataset is absent.
             continue
         if object_HW is not None:
             image = encode_tile(View(image_CHW * ~object_HW, reader.preprocessing))

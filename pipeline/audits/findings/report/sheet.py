@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Generic, TypeVar
 
 import numpy as np
 
@@ -12,15 +11,13 @@ from ..editing.tiles import decode_tile
 from ..results import StoredFindings
 from ..shortcut import Row, Shortcut
 
-_Shortcut = TypeVar("_Shortcut", bound=Shortcut)
-
 
 @dataclass(frozen=True)
-class Sheet(Generic[_Shortcut]):
+class Sheet[Finding: Shortcut]:
     """Shows the statement and the stored pictures of any shortcut. Subclasses show more."""
 
     stored: StoredFindings
-    finding: _Shortcut
+    finding: Finding
 
     @property
     def class_name(self) -> str:

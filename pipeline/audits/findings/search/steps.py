@@ -92,7 +92,7 @@ class Step(NamedTuple):
     """One step of a search. Its `title` says in the user's words what it finds out."""
 
     title: str
-    run: Callable[["Search"], object]
+    run: Callable[[Search], object]
 
 
 @share_listings()

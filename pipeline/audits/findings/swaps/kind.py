@@ -32,7 +32,7 @@ class ShortcutKind(ABC):
     description: ClassVar[str]
     advice: ClassVar[str] = DEFAULT_ADVICE
     needs_objects: ClassVar[bool] = False
-    reference: ClassVar["ShortcutKind | None"] = None
+    reference: ClassVar[ShortcutKind | None] = None
     version: ClassVar[int] = 1
 
     def propose(

@@ -77,7 +77,7 @@ def pickle_by_value(value: Any, modules: Mapping[ModuleType, Collection[str]]) -
         return save_object((value, attributes), Pickler)
 
 
-def save_object(value: Any, pickler: "type[ClassKeepingPickler] | None" = None) -> bytes:
+def save_object(value: Any, pickler: type[ClassKeepingPickler] | None = None) -> bytes:
     """Do what `torch.save` does, but store the code too, and no secret from the environment."""
     buffer = io.BytesIO()
     module = SimpleNamespace(__name__=cloudpickle.__name__, Pickler=pickler or ClassKeepingPickler)

@@ -75,7 +75,7 @@ class Snapshot:
         return buffer.getvalue()
 
     @classmethod
-    def decode(cls, content: bytes) -> "Snapshot":
+    def decode(cls, content: bytes) -> Snapshot:
         """Read a result of `encode`, without running any of its code."""
         with zipfile.ZipFile(io.BytesIO(content)) as archive:
             manifest = load_hidden_json(archive.read("manifest.json"))

@@ -21,7 +21,7 @@ class Source(NamedTuple):
     text: str
 
     @classmethod
-    def read(cls, file: str | Path) -> "Source":
+    def read(cls, file: str | Path) -> Source:
         """Read a file in the encoding that it declares."""
         return cls(str(file), decode_source(Path(file).read_bytes()))
 

@@ -78,7 +78,7 @@ class BoxColumns:
                     add_objects(image, objects, (), get_class(fields))
                 else:
                     image.add_box([parse_number(cell, mark) for cell in cells], get_class(fields))
-            except (ValueError, TypeError):
+            except ValueError, TypeError:
                 names = ", ".join(table.header[column] for column in self.coordinates)
                 text = table.separator.join(cells)
                 expected = f"four numbers per box in {names}"
@@ -182,7 +182,7 @@ def _holds_boxes(table: SourceTable, column: int) -> bool:
         return False
     try:
         add_objects(ImageBoxes(names=("",)), _parse_cell(cell))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return False
     return True
 

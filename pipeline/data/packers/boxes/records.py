@@ -86,6 +86,6 @@ def parse_image_size(width: Any, height: Any) -> tuple[float, float] | None:
     """Parse a width and height, or return None if either is missing or a placeholder such as 0."""
     try:
         size = float(width), float(height)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
     return size if all(1 < side < math.inf for side in size) else None

@@ -60,7 +60,7 @@ class CurrentRows:
         return counts if counts.expected and not counts.duplicates else None
 
     def find_missing(
-        self, inspector: "Inspector", selections: Iterable[ShardSelection]
+        self, inspector: Inspector, selections: Iterable[ShardSelection]
     ) -> tuple[Worklist, ShardStamps]:
         """Leave only current rows, and return the worklist with the stamps for its scan."""
         self._selections = selections
@@ -78,7 +78,7 @@ class CurrentRows:
         return Worklist(inspector.work, committed, self._selections), stamps
 
     def drop_replaced(
-        self, inspector: "Inspector", known: dict[str, Mapping[str, str]], *, is_finished: bool
+        self, inspector: Inspector, known: dict[str, Mapping[str, str]], *, is_finished: bool
     ) -> None:
         """Remove what the run's rows replace, and raise RunError if a plugin was edited meanwhile.
 
@@ -102,7 +102,7 @@ class CurrentRows:
         self._settle("after_command", None, Evidence())
 
     def _settle(
-        self, moment: Moment, inspector: "Inspector | None", evidence: Evidence
+        self, moment: Moment, inspector: Inspector | None, evidence: Evidence
     ) -> StoredState:
         """Ask `reconcile` for steps, and carry them out, until there are none."""
         with translate_write_errors(self._run.out):
@@ -120,7 +120,7 @@ class CurrentRows:
                     evidence.done.extend(batch)
 
     def _carry_out(
-        self, batch: Sequence[Step], inspector: "Inspector | None", evidence: Evidence
+        self, batch: Sequence[Step], inspector: Inspector | None, evidence: Evidence
     ) -> None:
         run = self._run
         match step := batch[0]:
@@ -192,7 +192,7 @@ class CurrentRows:
             stamps.record(index, self.plan.subworks[step.subwork])
         stamps.save()
 
-    def _index_rows(self, work: "Work") -> CommittedIndex:
+    def _index_rows(self, work: Work) -> CommittedIndex:
         """Index the planned rows, and their orders here and in the directory that lends them."""
         run, plan = self._run, self.plan
         source = RunDir(work.source_run, work.source_kind or run.kind)

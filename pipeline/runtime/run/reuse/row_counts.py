@@ -55,7 +55,7 @@ class RowCounts:
     def __str__(self) -> str:
         return f"{self.expected} expected, {self.present} rows, {self.duplicates} duplicates"
 
-    def __add__(self, other: "RowCounts") -> "RowCounts":
+    def __add__(self, other: RowCounts) -> RowCounts:
         return RowCounts(
             expected=self.expected + other.expected,
             present=self.present + other.present,

@@ -88,8 +88,8 @@ class _CurrentSample(NamedTuple):
 
 
 def compare_with_samples(
-    run: RunDir, work: "Work", indexes: Sequence[ShardIndex], groups: Collection[tuple[str, str]]
-) -> "SampleComparison":
+    run: RunDir, work: Work, indexes: Sequence[ShardIndex], groups: Collection[tuple[str, str]]
+) -> SampleComparison:
     """Read the samples of the rows with some fingerprints and shards, and compare the two."""
     columns = [name for name in _StoredRow._fields if name in run.kind.schema.names]
     comparison = SampleComparison(work, ShardStamps(run), OutdatedRows(run))
@@ -153,7 +153,7 @@ def compare_stored_images(run: RunDir, data: Shards) -> list[bool]:
     return are_equal
 
 
-def _is_used_by(work: "Work", fingerprint: str, order_fingerprint: str | None) -> bool:
+def _is_used_by(work: Work, fingerprint: str, order_fingerprint: str | None) -> bool:
     """Return whether a row is one of the work's rows, or has an order that the work can reuse."""
     is_own = fingerprint in work.fingerprints.values()
     return is_own or order_fingerprint in work.order_fingerprints.values()
@@ -169,7 +169,7 @@ class SampleComparison:
         messages: A line for each shard in which samples have changed.
     """
 
-    def __init__(self, work: "Work", stamps: ShardStamps, outdated: OutdatedRows):
+    def __init__(self, work: Work, stamps: ShardStamps, outdated: OutdatedRows):
         self.work = work
         self.stamps = stamps
         self._outdated = outdated

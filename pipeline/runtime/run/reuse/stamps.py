@@ -49,7 +49,7 @@ class ShardStamps:
         self._saved_row_stamps: dict[str, str] = run.read_optional_json(self._row_file_name, dict)
         self._row_stamps = dict(self._saved_row_stamps)
 
-    def record(self, index: ShardIndex, work: "Work | PlannedSubwork | None" = None) -> None:
+    def record(self, index: ShardIndex, work: Work | PlannedSubwork | None = None) -> None:
         """Record a shard's current stamp, and save the file if the last save is long enough ago.
 
         Pass `work` only if all its stored rows are valid for the shard as it is now.
@@ -73,7 +73,7 @@ class ShardStamps:
         self._saved_at = time.monotonic()
 
     @staticmethod
-    def compute_row_stamp(index: ShardIndex, work: "Work | PlannedSubwork") -> str:
+    def compute_row_stamp(index: ShardIndex, work: Work | PlannedSubwork) -> str:
         """Compute the text that changes when a work may get other samples from a shard.
 
         It is a hash of the shard's stamp, its labels and the work's `reading_stamp`.
@@ -94,7 +94,7 @@ class ShardStamps:
         """Make the next run with a fingerprint compare its rows with a shard."""
         self._row_stamps[f"{fingerprint} {shard}"] = ""
 
-    def adopt(self, other: "ShardStamps", fingerprint: str, shard: str, *, is_first: bool) -> None:
+    def adopt(self, other: ShardStamps, fingerprint: str, shard: str, *, is_first: bool) -> None:
         """Take over the stamps of rows that are copied here from another directory.
 
         Unless they are the first rows of their fingerprint and shard, both directories must have
@@ -121,7 +121,7 @@ class ShardStamps:
         recorded = self._stamps.get(index.shard, "")
         return "" not in (recorded, index.stamp) and not is_same_stamp(recorded, index.stamp)
 
-    def differs_from(self, other: "ShardStamps") -> bool:
+    def differs_from(self, other: ShardStamps) -> bool:
         """Check whether two kinds of rows were last compared with different versions of a shard."""
         shards = self._stamps.keys() & other._stamps.keys()
         return any(self._stamps[shard] != other._stamps[shard] for shard in shards)

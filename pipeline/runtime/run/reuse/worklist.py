@@ -74,7 +74,7 @@ class Worklist:
         spans: The images with missing rows that `take_spans` has not returned yet.
     """
 
-    work: "Work"
+    work: Work
     committed: CommittedIndex
     selections: Iterable[ShardSelection]
     counts: ScanCounts = field(default_factory=ScanCounts)
@@ -157,7 +157,7 @@ class Worklist:
         index = self.shards[shard_number].index
         return index.shard, index.keys[position].as_py()
 
-    def get_missing_rows(self, image: Image) -> "RequestedRows":
+    def get_missing_rows(self, image: Image) -> RequestedRows:
         """Return the (method, variant) of each row that an image still lacks."""
         shard_number, position = image
         missing_W = self.shards[shard_number].missing_nW[position]
@@ -219,7 +219,7 @@ def _split_into_spans(shard_number: int, positions: np.ndarray) -> list[Span]:
     return [Span(shard_number, int(group[0]), int(group[-1]) + 1) for group in groups]
 
 
-def select_samples(work: "Work", dataset_settings: Settings) -> Iterable[ShardSelection]:
+def select_samples(work: Work, dataset_settings: Settings) -> Iterable[ShardSelection]:
     """Check that the dataset has samples and usable labels, indexing only as far as necessary.
 
     Later shards are indexed while the caller iterates over the result.

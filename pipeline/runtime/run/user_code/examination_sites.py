@@ -3,20 +3,18 @@
 from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from ....core.components.user_code.debugging import skip_breakpoints
 from ....core.system.command_caches import cache_for_command
 from ....core.system.patience import announce_if_slow
 from .examiner import Examiner
 
-Reply = TypeVar("Reply")
-
 
 class Site(Protocol):
     """A process with an `Examiner`."""
 
-    def ask(self, question: Callable[[Examiner], Reply], topic: str) -> Reply:
+    def ask[Reply](self, question: Callable[[Examiner], Reply], topic: str) -> Reply:
         """Return the reply, and print any warnings. `topic` names the code that is tried."""
         ...
 
@@ -43,7 +41,7 @@ class LocalSite:
     examiner: Examiner
     computes_rows: bool = False
 
-    def ask(self, question: Callable[[Examiner], Reply], topic: str) -> Reply:
+    def ask[Reply](self, question: Callable[[Examiner], Reply], topic: str) -> Reply:
         """Return the reply, or raise the code's own error with its traceback."""
         on_gpu = self.examiner.model.device.type != "cpu"
         with (

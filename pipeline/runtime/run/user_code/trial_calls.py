@@ -143,7 +143,7 @@ class TrialCalls:
         for ref in _iter_candidates(work):
             try:
                 image = work.read_trial_image(ref, subject)
-            except (ValueError, UsageError):  # The image's rows will report the cause.
+            except ValueError, UsageError:  # The image's rows will report the cause.
                 continue
             except Exception as error:
                 if is_network:  # A function may fail on single images, with any exception.

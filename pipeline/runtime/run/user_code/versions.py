@@ -59,14 +59,12 @@ class UserCode:
             known = VersionRecord(self._run).parts if self._code else {}
         return any(code.version not in known for code in self._code.values())
 
-    def run_trials(
-        self, trials: "Trials", settings: Settings, work: "Work", sites: "Sites"
-    ) -> None:
+    def run_trials(self, trials: Trials, settings: Settings, work: Work, sites: Sites) -> None:
         """Find out what the code returns today, or raise UsageError. This needs no lock."""
         self._trials = trials
         self.tried = trials.try_work(settings, work, sites)
 
-    def add_versions(self, plan: Plan, settings: Settings, work: "Work") -> Plan:
+    def add_versions(self, plan: Plan, settings: Settings, work: Work) -> Plan:
         """Give each result its version, and store the functions and trials for the workers."""
         if not self._trials or not (self._code or self.tried):
             return plan
@@ -108,7 +106,7 @@ class UserCode:
         return {name: files[0] for name, files in edited.items() if files}
 
     def _describe(
-        self, result: PlannedResult, own: _Components, lineage: "Work", tried: "list[TriedCode]"
+        self, result: PlannedResult, own: _Components, lineage: Work, tried: list[TriedCode]
     ) -> RowVersion:
         method = own.methods.get(result.method)
         of_order = (
@@ -138,7 +136,7 @@ def _explain_revision(trial: Trial) -> str:
     )
 
 
-def _list_revisions(tried: "Iterable[TriedCode]") -> dict[str, str]:
+def _list_revisions(tried: Iterable[TriedCode]) -> dict[str, str]:
     return {subject.key: trial.revision for subject, trial, _ in tried}
 
 

@@ -72,7 +72,7 @@ class ActorLayout:
             return 1
         return _count_actors_per_gpu(self.groups[0].resources["num_gpus"])
 
-    def with_whole_gpus(self) -> "ActorLayout":
+    def with_whole_gpus(self) -> ActorLayout:
         """Return the layout with one actor on each of the GPUs that its actors share."""
         shared, *others = self.groups
         n_gpus = math.ceil(shared.actors / self.workers_per_gpu)

@@ -18,7 +18,7 @@ POLL_INTERVAL_S = 0.25
 
 def request_trial(
     pool: WorkerPool, study: str, settings: Settings, stop: StopSignal
-) -> "PrecisionTrial | None":
+) -> PrecisionTrial | None:
     """Have the first worker of a pool make the trial, before any worker gets images.
 
     Raises:

@@ -75,7 +75,7 @@ class Worker:
         self.core = WorkerCore(load_configured_model(settings, device), settings, _exit_process)
 
     async def examine(
-        self, study: str, settings: Settings, question: "Callable[[Examiner], Any]"
+        self, study: str, settings: Settings, question: Callable[[Examiner], Any]
     ) -> tuple[Any, list[str]]:
         """Run the user's code for the driver, and return the reply with any warnings."""
         give_sigterm_to_children()
@@ -84,7 +84,7 @@ class Worker:
         reply = await asyncio.to_thread(self.core.examine, study, settings, question)
         return reply, self.core.calls.take_warnings()
 
-    async def try_mixed_precision(self, study: str, settings: Settings) -> "PrecisionTrial | None":
+    async def try_mixed_precision(self, study: str, settings: Settings) -> PrecisionTrial | None:
         """Time some images of the next run in fp32 and in mixed precision."""
         admit_stored_functions(settings, Storage(read_options(RunOptions, settings).out))
         return await asyncio.to_thread(self.core.try_mixed_precision, study, settings)

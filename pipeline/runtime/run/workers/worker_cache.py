@@ -34,7 +34,7 @@ class WorkerCache(ExitStack):
     driver's own model, with which a run without actors computes.
     """
 
-    def __init__(self, load_model: "Callable[[Settings, str], Model]"):
+    def __init__(self, load_model: Callable[[Settings, str], Model]):
         super().__init__()
         self._load_model = load_model
         self._ray_stack = self.enter_context(ExitStack())
@@ -45,7 +45,7 @@ class WorkerCache(ExitStack):
         # An embedded Ray ends with the thread that started it, so that thread must stay alive.
         self._starter = ThreadPoolExecutor(1, "start")
 
-    def start(self, settings: Settings) -> "Future[WorkerPool]":
+    def start(self, settings: Settings) -> Future[WorkerPool]:
         """Start a pool for a run's model without waiting, unless there already is such a pool.
 
         Actors with another model or other settings are killed first. The future is done once Ray
@@ -67,7 +67,7 @@ class WorkerCache(ExitStack):
             self._pool_key = pool_key
         return self._pool
 
-    def wait_for_pool(self, settings: Settings) -> "WorkerPool":
+    def wait_for_pool(self, settings: Settings) -> WorkerPool:
         """Return the pool for a run once Ray is connected.
 
         An embedded Ray that failed to start is tried once more. `UsageError` is raised if Ray
@@ -84,7 +84,7 @@ class WorkerCache(ExitStack):
             pool = self.start(settings)
         return pool.result()
 
-    def _create_pool(self, settings: Settings) -> "WorkerPool":
+    def _create_pool(self, settings: Settings) -> WorkerPool:
         """Connect to Ray if necessary, and create a pool whose first actor loads the model."""
         from .cluster import connect_to_ray
 
@@ -103,7 +103,7 @@ class WorkerCache(ExitStack):
         return pool
 
 
-def _kill_pool(pool: "Future[WorkerPool]") -> None:
+def _kill_pool(pool: Future[WorkerPool]) -> None:
     """Wait until a pool has started or failed to start, and kill its actors."""
     if pool.exception() is None:
         pool.result().kill_all()

@@ -123,7 +123,7 @@ class WorkerSite:
             pool.kill_idle_actor(handle)
         try:
             reply, warnings = call.result()
-        except (UsageError, WorkerDiedError, StorageUnavailableError):
+        except UsageError, WorkerDiedError, StorageUnavailableError:
             raise
         except Exception as error:
             raise build_fatal_error(error) from None

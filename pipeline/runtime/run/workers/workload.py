@@ -109,7 +109,7 @@ class Workload:
 
 
 def describe_workload(
-    worklist: "Worklist", min_images: int = 0, *, on_gpu: bool = False
+    worklist: Worklist, min_images: int = 0, *, on_gpu: bool = False
 ) -> Workload | None:
     """Return the workload of a worklist, or None if its study needs the plain layout of workers.
 
@@ -123,7 +123,7 @@ def describe_workload(
 
 
 def build_workload(
-    work: "Work", n_images: float, forwards_per_image: float, *, on_gpu: bool
+    work: Work, n_images: float, forwards_per_image: float, *, on_gpu: bool
 ) -> Workload:
     """Return the workload of some images, with the memory and arithmetic of the work's model."""
     weight_bytes = sum(weight.nbytes for weight in work.model.module.parameters())
@@ -145,12 +145,12 @@ def build_workload(
     )
 
 
-def estimate_missing_images(worklist: "Worklist") -> float:
+def estimate_missing_images(worklist: Worklist) -> float:
     """Return the number of images to compute, including those of shards that are not scanned."""
     return worklist.counts.missing_images + _estimate_unscanned_images(worklist)
 
 
-def _estimate_imputed_share(work: "Work") -> float:
+def _estimate_imputed_share(work: Work) -> float:
     """Return the share of a new image's forward passes whose hidden pixels are imputed."""
     from ....inference.masking.linear_imputation import LinearImputation
     from ....studies.base.registry import build_forecast
@@ -161,7 +161,7 @@ def _estimate_imputed_share(work: "Work") -> float:
     return n_imputed / max(1, sum(forwards.values()))
 
 
-def _estimate_gpu_seconds(work: "Work") -> float:
+def _estimate_gpu_seconds(work: Work) -> float:
     """Estimate the time of one pass on a fast GPU, from a pass of the driver's model on the CPU."""
     from ....inference.engine.flops import count_forward_flops
     from ....inference.masking.token_drop import TokenDrop
@@ -173,7 +173,7 @@ def _estimate_gpu_seconds(work: "Work") -> float:
     return token_share * count_forward_flops(model) / (speedup * GPU_FLOPS)
 
 
-def _estimate_unscanned_images(worklist: "Worklist") -> float:
+def _estimate_unscanned_images(worklist: Worklist) -> float:
     """Extrapolate from the scanned shards that have requested images to the remaining shards."""
     if worklist.is_scanned:
         return 0

@@ -150,7 +150,7 @@ class Work:
         return [(method_name, "image") for method_name in self.fingerprints]
 
     @property
-    def subworks(self) -> Sequence["Work"]:
+    def subworks(self) -> Sequence[Work]:
         """The works whose rows this work computes in one pass, such as one for each metric.
 
         The rows of each subwork are stored, checked and replaced as if the subwork had run alone.

@@ -102,7 +102,7 @@ def has_interpreted_boxes(sample: Sample, field: str) -> bool:
         numbers = np.array(record[field], dtype=float)
         is_described = field == "boxes" and (record.get("box_frame") or record.get("box_classes"))
         return bool(is_described) or are_fractions(numbers)
-    except (KeyError, TypeError, ValueError, AttributeError, RecursionError):
+    except KeyError, TypeError, ValueError, AttributeError, RecursionError:
         return False
 
 

@@ -79,7 +79,7 @@ class Cue(ABC):
         """
         return group.pixels_BCHW.median(0, keepdim=True).values
 
-    def build_control(self, group: ImageBatch, unrelated: ImageBatch, others: ImageBatch) -> "Cue":
+    def build_control(self, group: ImageBatch, unrelated: ImageBatch, others: ImageBatch) -> Cue:
         """Build a control edit that changes images as much as this shortcut, but is harmless.
 
         The cue was fitted to `group` against the test images `others`. By default, the control is
@@ -89,11 +89,11 @@ class Cue(ABC):
         assert control is not None
         return control
 
-    def build_displaced_cue(self) -> "Cue | None":
+    def build_displaced_cue(self) -> Cue | None:
         """Return a moved copy, to test whether the position matters, or None if it cannot move."""
         return None
 
-    def remove_control_from(self, images: ImageBatch, control: "Cue") -> Tensor:
+    def remove_control_from(self, images: ImageBatch, control: Cue) -> Tensor:
         """Return control images that are edited like a removal of the shortcut, but keep it."""
         return control.remove_from(images)
 

@@ -48,7 +48,7 @@ class ImageBatch:
     def __len__(self) -> int:
         return len(self.pixels_BCHW)
 
-    def __getitem__(self, index: Any) -> "ImageBatch":
+    def __getitem__(self, index: Any) -> ImageBatch:
         """Select images by a slice, by indices or by a boolean mask.
 
         The subset takes the `_INHERITED_PROPERTIES` from this batch. All shortcuts are tested on
@@ -59,7 +59,7 @@ class ImageBatch:
         return subset
 
     @classmethod
-    def stack(cls, images: Sequence[Tensor], evidence: Sequence[Tensor]) -> "ImageBatch":
+    def stack(cls, images: Sequence[Tensor], evidence: Sequence[Tensor]) -> ImageBatch:
         """Stack images (C, H, W) and coarse masks (c, c) of their decisive regions into a batch.
 
         The cached properties, such as saliency maps, are computed for a few images at a time.
@@ -75,7 +75,7 @@ class ImageBatch:
             vars(batch)[name] = torch.cat([vars(portion).pop(name) for portion in analysed])
         return batch
 
-    def select(self, indices: Sequence[int]) -> "ImageBatch":
+    def select(self, indices: Sequence[int]) -> ImageBatch:
         """Select images without keeping a copy of them, so that many selections cost no memory.
 
         Returns:
@@ -84,7 +84,7 @@ class ImageBatch:
         """
         return _Selection(self, torch.tensor(indices, dtype=torch.long))
 
-    def split(self) -> "list[ImageBatch]":
+    def split(self) -> list[ImageBatch]:
         """Split the batch into consecutive views of at most `IMAGES_PER_PORTION` images."""
         starts = range(0, len(self), IMAGES_PER_PORTION)
         return [self[start : start + IMAGES_PER_PORTION] for start in starts]
