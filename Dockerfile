@@ -1,15 +1,15 @@
 # GPU image: `docker run --gpus all pixel-quorum quickstart`, or as the image of
 # a Ray cluster's nodes, where `pixel-quorum submit submit=ray` runs jobs (docs/clusters.md).
-# Any Debian or Ubuntu with Python 3.11 to 3.14 will do: torch brings its own CUDA. NVIDIA's bases
+# Any Debian or Ubuntu that packages Python 3.14 will do: torch brings its own CUDA. NVIDIA's bases
 # would refuse to start on a GeForce whose driver is older than their CUDA, even if torch supports it.
-ARG BASE=ubuntu:24.04
+ARG BASE=ubuntu:26.04
 FROM ${BASE} AS system
 
 # KubeRay's health checks need wget, and sources such as `pipe:curl ...` need curl.
 # KubeRay starts Ray in a login shell, for which Debian resets the PATH.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends \
-    python3 python3-venv python3-dev ca-certificates curl wget libgl1 libglib2.0-0 tini \
+    python3.14 python3.14-venv python3.14-dev ca-certificates curl wget libgl1 libglib2.0-0t64 tini \
  && rm -rf /var/lib/apt/lists/* \
  && useradd --create-home --uid 10001 quorum \
  && chmod 755 /home/quorum \
@@ -20,7 +20,7 @@ RUN apt-get update \
 # Only these lists reach the next stage, so other edits of pyproject.toml install nothing again.
 FROM system AS requirements
 COPY pyproject.toml /
-RUN mkdir /requirements && python3 -c "import pathlib, tomllib; \
+RUN mkdir /requirements && python3.14 -c "import pathlib, tomllib; \
 file = tomllib.loads(pathlib.Path('/pyproject.toml').read_text()); \
 lists = file['project']['optional-dependencies']; \
 lists['core'] = file['project']['dependencies'] + file['build-system']['requires']; \
@@ -37,7 +37,7 @@ ARG EXTRAS=captum,clip,cluster,corruptions,demo,dicom,heic,http,lora,query,segme
 ARG TORCH=
 # A chosen PyTorch replaces the pinned one. OpenCV comes last, because the extra `corruptions`
 # overwrites it with a build that has no superpixels.
-RUN python3 -m venv .venv \
+RUN python3.14 -m venv .venv \
  && if [ -n "$TORCH" ]; then \
       .venv/bin/pip install --no-cache-dir $TORCH \
       && sed -i '/^# PyTorch/,$d' constraints.txt \

@@ -1,5 +1,6 @@
 # Two commands: `make quickstart` shows a result, `make test` checks the project.
-PYTHON ?= python3
+VERSION := $(shell cat .python-version)
+PYTHON ?= python$(VERSION)
 VENV ?= .venv
 BIN := $(VENV)/bin
 OUT ?= runs/quickstart
@@ -20,9 +21,13 @@ setup: $(VENV)/.ready build/typing/pixel_quorum ## a virtual environment with ev
 build/typing/pixel_quorum:
 	@mkdir -p $(@D) && ln -sfn ../../pipeline $@
 
-$(VENV)/.demo: pyproject.toml constraints.txt
-	@$(PYTHON) -c 'import sys; assert (3, 11) <= sys.version_info < (3, 15), "needs Python 3.11 to 3.14: make PYTHON=python3.11 ..."'
-	$(PYTHON) -m venv $(VENV)
+# This replaces an environment of another version of Python.
+$(BIN)/python$(VERSION):
+	$(if $(filter $(VERSION).%,$(shell $(PYTHON) --version 2> /dev/null)),,$(error Python $(VERSION) is needed. \
+	Get it with `uv python install $(VERSION)` or from python.org, or give its path as PYTHON=<path>))
+	$(PYTHON) -m venv --clear $(VENV)
+
+$(VENV)/.demo: pyproject.toml constraints.txt | $(BIN)/python$(VERSION)
 	$(BIN)/python -m pip install --quiet --upgrade pip
 	@echo "installing (PyTorch is a large download) ..."
 	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[demo]'

@@ -112,7 +112,8 @@ assert len(pixel_quorum.__path__) == 1
     assert_runs(code, tmp_path)
 
 
-def test_the_tests_notice_a_future_warning_that_our_own_code_causes():
-    warnings.warn_explicit("It will change.", FutureWarning, "theirs.py", 1, module="torch.jit")
-    with pytest.raises(FutureWarning):
-        warnings.warn_explicit("It will change.", FutureWarning, "ours.py", 1, "pixel_quorum.api")
+@pytest.mark.parametrize("category", [DeprecationWarning, FutureWarning])
+def test_the_tests_notice_a_deprecation_that_our_own_code_causes(category):
+    warnings.warn_explicit("It will change.", category, "theirs.py", 1, module="torch")
+    with pytest.raises(category):
+        warnings.warn_explicit("It will change.", category, "ours.py", 1, "pixel_quorum.api")

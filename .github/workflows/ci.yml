@@ -20,7 +20,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
       # The simulated hosts need namespaces of their own, and Ray needs shared memory.
       options: --privileged --init --shm-size=4g
     steps:
@@ -30,24 +30,12 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
 
-  newest-python:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    container:
-      image: python:3.14-bookworm
-      options: --init --shm-size=4g
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - run: make test
-
   slow-tests:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
       options: --privileged --init --shm-size=4g
     steps:
       - uses: actions/checkout@v5

@@ -33,7 +33,7 @@ class Counters:
     shrunk_batches: int = 0
 
     def __add__(self, other: Counters) -> Counters:
-        return Counters(*map(operator.add, vars(self).values(), vars(other).values()))
+        return Counters(*map(operator.add, vars(self).values(), vars(other).values(), strict=True))
 
     def __sub__(self, other: Counters) -> Counters:
-        return Counters(*map(operator.sub, vars(self).values(), vars(other).values()))
+        return Counters(*map(operator.sub, vars(self).values(), vars(other).values(), strict=True))

@@ -30,8 +30,7 @@ def is_patched(layer: nn.Module) -> bool:
     # A patch of a class reaches the workers as a subclass with the same name.
     namesakes = (cls for cls in type(layer).__mro__[:2] if cls.__name__ == type(layer).__name__)
     is_library_class = any(cls.__module__.partition(".")[0] in LIBRARIES for cls in namesakes)
-    is_generated = isinstance(layer, torch.jit.ScriptModule | torch.fx.GraphModule)
-    return not is_generated and (
+    return not isinstance(layer, torch.fx.GraphModule) and (
         has_replaced_method(layer) or (is_library_class and not _has_library_methods(layer))
     )
 

@@ -259,11 +259,7 @@ class _NetworkTrial:
         if self._needs_gradients:
             x_1CHW = x_1CHW.requires_grad_().clone()
         generators_before = _read_generator_states()
-        # TorchScript tests its optimisations with extra operations, which must not be traced.
-        with (
-            torch.jit.optimized_execution(False),
-            OperationTracer(x_1CHW, forced_probability) as tracer,
-        ):
+        with OperationTracer(x_1CHW, forced_probability) as tracer:
             output = self._network(x_1CHW)
         self._is_random |= tracer.is_random or _read_generator_states() != generators_before
         return output

@@ -1,4 +1,4 @@
-"""Read what an ONNX or TorchScript file records about its classes and its preprocessing."""
+"""Read what a file of ONNX or torch.export records about its classes and its preprocessing."""
 
 import json
 import zipfile

@@ -64,7 +64,7 @@ def find_feature_map(
 
     `size` is (C, H, W), and `like` has the network's device and dtype. Errors name `setting`.
     """
-    if program_map := _find_program_map(module, layer):
+    if program_map := _find_program_map(module):
         return program_map
     if isinstance(module, QuestionNetwork):
         decoder_map = _find_decoder_map(module, size, layer)
@@ -97,34 +97,23 @@ class _InputTap(nn.Module):
         return self.layer(self.input(first), *others, **keywords)
 
 
-def _find_program_map(module: nn.Module, layer: str | None) -> FeatureMap | None:
+def _find_program_map(module: nn.Module) -> FeatureMap | None:
     """Return the feature map of an exported CNN, or None for a network of ordinary layers.
 
-    Raises UsageError if the last spatial layers are hidden in TorchScript or in another graph.
+    Raises UsageError for any other exported network.
     """
-    advice = (
-        "Pass the original PyTorch module, or use a method that needs no layer, such as moxi_fast "
-        "or integrated_gradients."
-    )
-    parts = dict(module.named_modules())
-    for path, part in parts.items():
+    for path, part in module.named_modules():
         if not isinstance(part, ExportedNetwork):
             continue
         if part.map_hw is None:
             raise UsageError(
                 "CAM methods read the feature maps of a layer, and in a program of torch.export "
-                f"these can be found only for a convolutional network. {advice}"
+                "these can be found only for a convolutional network. Pass the original PyTorch "
+                "module, or use a method that needs no layer, such as moxi_fast or "
+                "integrated_gradients."
             )
         map_layer = f"{path}.network.{MAP_LAYER}".lstrip(".")
         return FeatureMap(map_layer, MapLayout("BDhw", (part.map_hw[0], part.map_hw[1])))
-    convolutions = [name for name, weight in module.named_parameters() if weight.ndim == 4]
-    last_convolution = convolutions[-1].rpartition(".")[0] if convolutions else ""
-    watched = parts.get(layer or last_convolution)
-    if isinstance(watched, torch.jit.ScriptModule):
-        raise UsageError(
-            "CAM methods read the feature maps of a layer, but TorchScript (torch.jit) does not "
-            f"expose the outputs of its layers. {advice}"
-        )
     return None
 
 
@@ -137,9 +126,8 @@ def _search_layers(module: nn.Module, size: Sequence[int], like: Tensor) -> Feat
     if not any(weight.ndim > 1 for weight in module.parameters()):
         raise UsageError(
             "CAM methods read the feature maps of a layer, but a function has no layers, and a "
-            "network that was quantised or passed through torch.jit.freeze does not expose them. "
-            "Pass the original PyTorch module, or use a method that needs only the model's output, "
-            "such as rise."
+            "quantised network does not expose them. Pass the original PyTorch module, or use a "
+            "method that needs only the model's output, such as rise."
         )
     outputs = record_layer_outputs(module, make_example_image(size).to(like), with_gradients=False)
     if isinstance(module, QuestionNetwork):

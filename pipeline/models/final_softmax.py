@@ -22,7 +22,7 @@ LOSSLESS_OPERATIONS = {
 
 
 class SoftmaxRecorder(TorchFunctionMode):
-    """Keeps the inputs of each softmax over the classes on this thread. TorchScript calls none."""
+    """Keeps the inputs of each softmax over the classes on this thread."""
 
     def __init__(self, n_classes: int):
         super().__init__()

@@ -72,13 +72,10 @@ def watch_outputs(
 ) -> Iterator[None]:
     """Register forward hooks for the duration of the block.
 
-    `on_output` gets the name, the module, its positional inputs and its output. TorchScript modules
-    take no hooks and are skipped.
+    `on_output` gets the name, the module, its positional inputs and its output.
     """
     hooks = (
-        module.register_forward_hook(partial(on_output, name))
-        for name, module in modules.items()
-        if not isinstance(module, torch.jit.ScriptModule)
+        module.register_forward_hook(partial(on_output, name)) for name, module in modules.items()
     )
     with enter_all(hooks):
         yield

@@ -57,8 +57,6 @@ class OutputUse(NamedTuple):
 def trace_output_use(original: nn.Module, path: str, size: Sequence[int]) -> OutputUse:
     """Run a network on an input (C, H, W), and follow the output of the layer at a path."""
     layer = original.get_submodule(path)
-    if isinstance(layer, torch.jit.ScriptModule):
-        return OutputUse(is_mergeable=False, is_overwritten=False)
     x_1CHW = make_example_image(size).to(get_module_device(original), get_module_dtype(original))
     outputs: list[tuple[Tensor, int]] = []
     readers: list[nn.Module] = []

@@ -150,5 +150,6 @@ def _check_python_version(file: Path) -> None:
     if record.is_file() and (saved := record.read_text("utf8")) != running:
         raise UsageError(
             f"model.name={str(file)!r}: The module's code was saved by Python {saved}, and cannot "
-            f"run in Python {running}. Use Python {saved}, or call pixel_quorum.audit again."
+            f"run in Python {running}. Repeat the Python call that has passed the module. For a "
+            "baseline, promote that run again."
         )

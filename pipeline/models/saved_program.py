@@ -1,4 +1,4 @@
-"""Load a network that was saved together with its computation, by torch.export or TorchScript."""
+"""Load a network that was saved together with its computation, by torch.export."""
 
 import hashlib
 import logging
@@ -14,8 +14,9 @@ from torch.export.passes import move_to_device_pass
 
 from ..core.facts import GIVEN, Source
 from ..core.system.error_messages import translate_errors
+from ..core.system.foreign_models import explain_trainer_file
 from ..core.system.torch_files import detect_torch_file_kind
-from ..errors import UsageError
+from ..errors import MultilineUsageError, UsageError
 from .export_metadata import interpret_export_metadata, read_program_metadata
 from .exported import ExportedNetwork
 from .loading import prepare_model
@@ -81,7 +82,7 @@ class GraphFile:
 
 @dataclass(frozen=True, kw_only=True)
 class SavedProgram(GraphFile):
-    """Loads a .pt2 file of `torch.export.save`, or a TorchScript file of `torch.jit.save`.
+    """Loads a .pt2 file of `torch.export.save`.
 
     Such a file can run code when it is opened. It is therefore loaded only if the command line
     names it, or if `plugins` contains torch.
@@ -102,28 +103,25 @@ class SavedProgram(GraphFile):
             file_hash = hashlib.file_digest(file, "sha256").hexdigest()
         # The hash covers the computation, so the fingerprint need not depend on the file's path.
         network.pretrained_cfg = {"architecture": "saved program"}
-        input_size = network.input_size if isinstance(network, ExportedNetwork) else None
         metadata = read_program_metadata(self._path)
-        return self._prepare(network, file_hash, input_size, metadata, device, precision)
+        return self._prepare(network, file_hash, network.input_size, metadata, device, precision)
 
     def load_network(self, device: Device = "cpu") -> nn.Module:
         """Open the file, which the caller must trust."""
         prefix = f"model.name={self.name!r}"
         if not os.path.isfile(self._path):
             raise UsageError(f"{prefix}: There is no such file. Give the path of a .pt2 file.")
-        kind = detect_torch_file_kind(self._path)
-        if kind not in ("export", "torchscript"):
+        if advice := explain_trainer_file(self._path):
+            raise MultilineUsageError(f"{prefix}: {advice}")
+        if detect_torch_file_kind(self._path) != "export":
             raise UsageError(
-                f"{prefix}: The file holds no program of torch.export.save or torch.jit.save. Save "
-                "the network with one of them. For a checkpoint, name the architecture, as in "
-                f"model=resnet50 model.weights={self.name}."
+                f"{prefix}: The file holds no program of torch.export.save. For a checkpoint, name "
+                f"the architecture, as in model=resnet50 model.weights={self.name}."
             )
         with translate_errors(
             f"{prefix}: PyTorch {torch.__version__} cannot load this program",
             "Export the network again with this version, on the CPU.",
         ):
-            if kind == "torchscript":
-                return torch.jit.load(self._path, map_location=device)
             with open(self._path, "rb") as file:
                 program = move_to_device_pass(torch.export.load(file), torch.device(device))
             return ExportedNetwork(program.module())

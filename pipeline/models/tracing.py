@@ -1,8 +1,7 @@
 """Trace which operations compute a network's output from its input image.
 
 Operations are observed where PyTorch dispatches them to the device. Tracing therefore also works
-for networks without gradients, for compiled, exported and quantised networks, and for the results
-of `torch.jit.freeze`.
+for networks without gradients, and for compiled, exported and quantised networks.
 """
 
 import re

@@ -201,7 +201,7 @@ def _tabulate_variants(report: CheckReport, batch: CheckBatch, logits_BK: Tensor
     for variant in list_variants(batch.model.preprocessing):
         if (variant.is_crop and not has_classes) or not (variant.swaps_colours or has_labels):
             continue
-        x_BCHW = torch.stack(list(map(variant.apply, batch.samples, batch.x_BCHW)))
+        x_BCHW = torch.stack(list(map(variant.apply, batch.samples, batch.x_BCHW, strict=True)))
         log_p_B, cells = score(batch.compute_logits(x_BCHW))
         p_value = compute_sign_flip_p_value(log_p_B - configured_B)
         rows.append([variant.name, *cells, f"{p_value:.3f}"])

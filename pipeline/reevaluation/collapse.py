@@ -35,7 +35,7 @@ def check_confidence(
     paired = drift.select(["shard", "key", "correct", "against_correct"]).filter(
         pc.equal(drift["fingerprint"], fingerprints[0])
     )
-    sides = list(map(_read_probabilities, runs, fingerprints))
+    sides = list(map(_read_probabilities, runs, fingerprints, strict=True))
     images = sorted(set(list_image_names(paired)).intersection(*sides))
     now_n, before_n = (np.array([side[image] for image in images]) for side in sides)
     lead_n = before_n - 1 / max(2, n_classes)

@@ -116,7 +116,7 @@ def pair_predictions(
         thresholds[0] if has_scores(baseline_rows) else None,
         thresholds[1] if has_scores(rows) else None,
     )
-    baseline_rows, rows = map(_apply_threshold, (baseline_rows, rows), thresholds)
+    baseline_rows, rows = map(_apply_threshold, (baseline_rows, rows), thresholds, strict=True)
     before, now = _keep_one_row_per_image(baseline_rows), _keep_one_row_per_image(rows)
     positions = pc.index_in(format_image_ids(now), format_image_ids(before).combine_chunks())
     now, position_m = now.filter(positions.is_valid()), positions.drop_null().to_numpy()

@@ -187,15 +187,6 @@ def test_a_function_explains_the_logit_before_a_final_activation(finish, output)
     assert result.curve[0].value == pytest.approx(true_logit, abs=1e-5)
 
 
-def test_a_function_explains_the_same_output_of_torchscript_as_a_built_in_method():
-    network = torch.jit.script(nn.Sequential(*build_network(), nn.Softmax(1)).eval())
-    own, built_in = (
-        pixel_quorum.explain(network, INPUTS[0][None], method=method, grid=4).scores[0]
-        for method in (input_x_gradient, "input_x_gradient")
-    )
-    assert np.corrcoef(own, built_in)[0, 1] > 0.9999
-
-
 def test_a_part_of_the_network_lacks_the_final_softmax_too():
     exec(CODE, namespace := {})
     network = nn.Sequential(*build_network(), nn.Softmax(1)).eval()

@@ -46,7 +46,7 @@ def test_build_arguments_choose_the_extras_and_pytorch(tmp_path, torch):
     programs = tmp_path / ".venv" / "bin"
     programs.mkdir(parents=True)
     pip = 'if [ $1 = list ]; then printf "%s\\n" numpy==9 $TORCH; else echo "$*"; fi'
-    for name, script in {"python3": "", "python": "", "pip": pip}.items():
+    for name, script in {"python3.14": "", "python": "", "pip": pip}.items():
         (programs / name).write_text(f"#!/bin/sh\n{script}\n")
         (programs / name).chmod(0o755)
     constraints = Path(shutil.copy(ROOT / "constraints.txt", tmp_path))

@@ -45,7 +45,6 @@ def test_an_unknown_job_is_a_usage_error(run_command, capsys):
     assert "'verfy' is not a job. Did you mean verify" in capsys.readouterr().err
 
 
-@pytest.mark.xfail(sys.version_info >= (3, 14), reason="Hydra 1.3's parser fails on Python 3.14.")
 @pytest.mark.parametrize(
     ("typed", "offered", "not_offered"),
     [("pa", "pack", "out="), ("run dataset=demo masking=", "masking=blur", "plan")],

@@ -132,7 +132,7 @@ def host(tmp_path):
 
 
 def build_pipe(archive: str, secrets: list[str]) -> str:
-    words = map(str.format, IN_COMMANDS, secrets)
+    words = map(str.format, IN_COMMANDS, secrets, strict=True)
     return f"pipe:./fetch {archive} {' '.join(words)}"
 
 

@@ -12,6 +12,7 @@ import pytest
 import torch
 
 import pixel_quorum
+from pixel_quorum.errors import UsageError
 from tests.migrations.test_release_448260c6 import (
     AUDIT,
     DATA,
@@ -94,6 +95,7 @@ def run_script():
 
 
 def write_runs():
+    """Make the archive's directories, which needs the PyTorch of that release."""
     network = pets.network()
     network.load_state_dict(torch.load("pets.pth"))
     torch.jit.script(network).save("pets.pt")
@@ -116,7 +118,7 @@ def stored_runs(without_report):
         yield
 
 
-@pytest.mark.parametrize("out", [*COMMANDS, "torchscript", "objects"])
+@pytest.mark.parametrize("out", [*COMMANDS, "torchscript"])
 def test_the_rows_give_the_stored_numbers_without_a_change_to_any_file(out):
     assert_opens_with_stored_numbers(out)
 
@@ -130,11 +132,36 @@ def test_the_same_command_computes_nothing_and_gives_the_same_means(out):
     assert_has_numbers(pixel_quorum.load_comparison(out).aucs, summary)
 
 
-def test_the_same_script_computes_nothing():
-    files = read_row_files("objects")
-    assert files
+def test_the_rows_of_python_objects_open_and_the_same_script_computes_nothing():
+    files, stored = read_row_files("objects"), pq.read_table("objects/summary.parquet")
+    means = pixel_quorum.load_comparison("objects").aucs["auc_probability"]
+    assert means.to_pylist() == pytest.approx(stored["auc_probability"].to_pylist())
     run_script()
-    assert read_row_files("objects") == files
+    assert files and read_row_files("objects") == files
+
+
+def test_a_baseline_of_python_objects_says_how_to_renew_it():
+    check = (*REEVALUATE, "baseline=objects", "out=new", "model.weights=wrapper.pth")
+    with pytest.raises(UsageError, match=r"saved by Python 3\.11.*promote"):
+        run_job_inline(*check)
+    run_script()
+    assert run_job_inline("reevaluate", "promote=true", "baseline=objects", "out=objects") == 0
+    assert run_job_inline(*check) == 0
+
+
+@pytest.mark.parametrize(
+    "model",
+    [["model=pets.pt"], ["model=program", "model.name=pets.pt"], ["model.weights=pets.pt"]],
+)
+def test_a_torchscript_file_is_refused_with_lines_that_export_its_network(model):
+    with pytest.raises(UsageError, match="TorchScript file") as refusal:
+        run_job_inline("run", *DATA, *model, "out=new")
+    lines = str(refusal.value).splitlines()
+    network = pets.network()
+    exec("\n".join(map(str.strip, lines[1:6])).replace("224", "32"), {"network": network})
+    assert "Then give model=pets.pt2." in lines[6]
+    images = torch.rand(3, 3, 32, 32)
+    torch.testing.assert_close(torch.export.load("pets.pt2").module()(images), network(images))
 
 
 def test_the_stored_night_keeps_its_rows_and_its_quantities():

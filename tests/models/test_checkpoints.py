@@ -148,9 +148,6 @@ def test_pickled_module_is_refused_with_working_conversion_code(net, tmp_path):
         lines = str(caught.value).split("`")[1]
         exec(lines.replace("'weights.pth'", repr(str(saved))), {"torch": torch})
         assert TimmModel(weights=str(saved), **spec).load()
-    torch.jit.trace(net, torch.zeros(1, 3, 160, 160)).save(file)
-    with pytest.raises(UsageError, match=r"TorchScript program.*torch\.jit\.load"):
-        TimmModel(weights=file, **spec).load()
 
 
 def test_dual_encoder_loads_nested_checkpoint(net, tmp_path):

@@ -53,8 +53,6 @@ READ_BEHIND = {
     "averaged": lambda: Ending(lambda z: (z.softmax(1) + (2 * z).softmax(1)) / 2),
     "clamped": lambda: Ending(lambda z: z.softmax(1).clamp(1e-6, 1)),
     "by hand": lambda: Ending(lambda z: z - z.logsumexp(1, keepdim=True)),
-    "traced": lambda: torch.jit.trace(Ending(nn.Softmax(1)).eval(), X_BCHW),
-    "traced logarithms": lambda: torch.jit.trace(Ending(nn.LogSoftmax(1)).eval(), X_BCHW),
 }
 
 
@@ -81,7 +79,6 @@ def test_values_and_gradients_are_those_of_the_logits_before_the_softmax(build):
     assert not model.facts["activation"].is_assumed
 
 
-@pytest.mark.filterwarnings("ignore:.*torch.jit")
 @pytest.mark.parametrize("build", READ_BEHIND.values(), ids=READ_BEHIND)
 def test_the_facts_say_when_gradients_pass_through_the_softmax(build):
     model = load(build())

@@ -144,7 +144,7 @@ def test_concurrent_explanations_leave_network_unchanged():
     images = torch.randn(3, 3, SIDE, SIDE)
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(explain_image, range(12)))
-    assert not failures and all(map(torch.equal, before, shared.state_dict().values()))
+    assert not failures and all(map(torch.equal, before, shared.state_dict().values(), strict=True))
     assert all(part.training for part in shared.modules())
     assert all(weight.requires_grad for weight in shared.parameters())
 

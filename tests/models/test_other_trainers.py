@@ -38,14 +38,15 @@ def export_onnx(folder, metadata) -> str:
     return path
 
 
-def export_torchscript(folder, metadata) -> str:
+def export_program(folder, metadata) -> str:
     network = torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(3 * 12 * 12, 5))
-    path = str(folder / "best.torchscript")
-    torch.jit.script(network).save(path, _extra_files={"config.txt": json.dumps(metadata)})
+    path = str(folder / "best.pt2")
+    program = torch.export.export(network, (torch.zeros(2, 3, 12, 12),))
+    torch.export.save(program, path, extra_files={"config.txt": json.dumps(metadata)})
     return path
 
 
-@pytest.mark.parametrize("export", [export_onnx, export_torchscript])
+@pytest.mark.parametrize("export", [export_onnx, export_program])
 def test_an_export_of_ultralytics_gives_its_classes_and_preprocessing(export, tmp_path):
     model = build_model_component(export(tmp_path, METADATA)).load(plugins=["torch"])
     steps = [transforms.Resize(12), transforms.CenterCrop(12), transforms.ToTensor()]

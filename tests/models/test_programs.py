@@ -1,6 +1,4 @@
-"""Exported and scripted networks are explained like the networks that they were made from."""
-
-from typing import Any
+"""Exported networks are explained like the networks that they were made from."""
 
 import numpy as np
 import pytest
@@ -12,7 +10,6 @@ from torch.export import Dim
 from pixel_quorum.api import explain
 from pixel_quorum.errors import UsageError
 from pixel_quorum.jobs import run as main_job
-from pixel_quorum.models.saved_program import SavedProgram
 from pixel_quorum.studies.base.work import load_configured_model
 
 pytestmark = [pytest.mark.usefixtures("one_thread"), pytest.mark.thorough]
@@ -73,16 +70,7 @@ def test_a_program_in_training_mode_is_refused():
 
 
 @pytest.mark.filterwarnings("ignore:images")
-def test_cam_methods_name_the_format_that_hides_the_layers(tmp_path):
-    network = Small().eval()
-    scripted: Any = torch.jit.trace(network, IMAGES_BCHW)
-    for model in (scripted, nn.Sequential(scripted)):
-        with pytest.raises(UsageError, match="TorchScript"):
-            explain(model, IMAGES_BCHW, method="gradcam")
-    scripted.save(tmp_path / "net.pt")
-    component = SavedProgram(name=f"{tmp_path}/net.pt", preprocessing={"input_size": (3, 37, 43)})
-    assert_same_explanations(component, network, ["integrated_gradients"])
-
+def test_cam_methods_name_the_format_that_hides_the_layers():
     vit = timm.create_model("test_vit", img_size=32, depth=1).eval()
     x_BCHW = torch.randn(1, 3, 32, 32)
     with pytest.raises(UsageError, match=r"torch\.export"):
@@ -93,12 +81,8 @@ def test_cam_methods_name_the_format_that_hides_the_layers(tmp_path):
 @pytest.mark.parametrize("method", ["lrp", "fullgrad", "attnlrp"])
 def test_a_changed_backward_pass_is_refused_and_not_replaced_by_plain_gradients(method):
     network = Small().eval()
-    for model in (
-        torch.jit.trace(network, IMAGES_BCHW),
-        torch.export.export(network, (IMAGES_BCHW,)),
-    ):
-        with pytest.raises(UsageError, match="changes the backward pass"):
-            explain(model, IMAGES_BCHW, method=method)
+    with pytest.raises(UsageError, match="changes the backward pass"):
+        explain(torch.export.export(network, (IMAGES_BCHW,)), IMAGES_BCHW, method=method)
 
 
 def test_only_the_command_line_makes_a_program_trusted(tmp_path):

@@ -21,6 +21,8 @@ import psutil
 
 DEBIAN_PACKAGES = {"buildah": "buildah", "mmdebstrap": "mmdebstrap", "ip": "iproute2"}
 DEBIAN_BASE = "localhost/pixel-quorum-base"
+DEBIAN_SUITE = "forky"
+"""The first release of Debian that has Python 3.14."""
 CLIENT_SETTINGS = ("/etc/pip.conf", "/usr/local/share/ca-certificates")
 """The files with which a site's machines reach their package mirrors."""
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -125,7 +127,7 @@ def bootstrap_debian(tag: str) -> str:
         return tag
     with tempfile.TemporaryDirectory() as folder:
         archive = f"{folder}/base.tar"
-        subprocess.run(["mmdebstrap", "--variant=minbase", "bookworm", archive], check=True)
+        subprocess.run(["mmdebstrap", "--variant=minbase", DEBIAN_SUITE, archive], check=True)
         name = _read_output("buildah", "from", "scratch")
         _read_output("buildah", "add", name, archive, "/")
     for path in filter(os.path.exists, CLIENT_SETTINGS):

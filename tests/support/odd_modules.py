@@ -94,8 +94,7 @@ class OddClassifier(nn.Module):
         return p.round(decimals=2) if self.output_step == "two digits" else p
 
 
-FORMS = ("module", "module", "module", "double", "compiled", "traced", "frozen", "exported")
-FORMS += ("quantised",)
+FORMS = ("module", "module", "module", "double", "compiled", "exported", "quantised")
 
 
 def convert_module(module: OddClassifier, form: str) -> tuple[nn.Module, OddClassifier]:
@@ -111,8 +110,5 @@ def convert_module(module: OddClassifier, form: str) -> tuple[nn.Module, OddClas
         return quantised, quantised
     is_unbatched = module.flatten_step == "one at a time"
     x_BCHW = torch.rand(1 if is_unbatched else 2, module.channels, SIDE, SIDE)
-    if form == "exported":
-        sizes = None if is_unbatched else ({0: torch.export.Dim("batch", min=1, max=4096)},)
-        return torch.export.export(module.eval(), (x_BCHW,), dynamic_shapes=sizes).module(), module
-    traced = torch.jit.trace(module.eval(), x_BCHW, check_trace=False, strict=False)
-    return torch.jit.freeze(traced) if form == "frozen" else traced, module  # type: ignore[return-value]
+    sizes = None if is_unbatched else ({0: torch.export.Dim("batch", min=1, max=4096)},)
+    return torch.export.export(module.eval(), (x_BCHW,), dynamic_shapes=sizes).module(), module

@@ -184,7 +184,7 @@ def _join_views(views: Sequence[tuple[Tensor, Tensor]], input_hw: Sequence[int])
         is_whole = torch.equal(to_image_23, to_image_23.round())
         n_cells_2 = n_cells_2.maximum(own_2 * (1 if is_whole else 2))
         inverses.append(to_map_23)
-    size = list(map(min, n_cells_2.flip(0).round().int().tolist(), input_hw))
+    size = list(map(min, n_cells_2.flip(0).round().int().tolist(), input_hw, strict=True))
     placed = []
     for (maps_Dhw, _), to_map_23 in zip(views, inverses, strict=True):
         grid_1hw2 = affine_grid(to_map_23[None].to(maps_Dhw), [1, 1, *size], align_corners=False)

@@ -40,7 +40,7 @@ def remove_activation_layer(model: Model, network: nn.Module) -> nn.Module | Non
     """
     calls: list[tuple[str, Any]] = []
     layers = {name: x for name, x in network.named_modules() if isinstance(x, ACTIVATIONS)}
-    if not layers or isinstance(network, torch.jit.ScriptModule):
+    if not layers:
         return None
     image_1CHW = make_example_image(model.preprocessing["input_size"])
     with watch_outputs(layers | {"": network}, lambda name, *call: calls.append((name, call[2]))):
@@ -79,9 +79,9 @@ def return_logits(model: Model, network: nn.Module) -> Iterator[None]:
             return logits
         return tree_map_only(Tensor, lambda leaf: logits if leaf is activated else leaf, output)
 
-    with (  # TorchScript overrides both methods with an error.
-        nn.Module.register_forward_pre_hook(network, begin),
-        nn.Module.register_forward_hook(network, convert, always_call=True),
+    with (
+        network.register_forward_pre_hook(begin),
+        network.register_forward_hook(convert, always_call=True),
     ):
         yield
 
@@ -96,4 +96,4 @@ def convert_logits(model: Model, step: OutputStep, network: nn.Module) -> Remova
             return logits
         return tree_map_only(Tensor, lambda leaf: logits if leaf is given else leaf, output)
 
-    return nn.Module.register_forward_hook(network, convert)  # TorchScript overrides the method.
+    return network.register_forward_hook(convert)

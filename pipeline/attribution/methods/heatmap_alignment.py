@@ -53,7 +53,7 @@ def align_heatmap(name: str, heat_HW: Tensor, view: View, covers: Coverage) -> H
 
 def resize_heatmap(heat_hw: Tensor, size: Sequence[int]) -> Tensor:
     """Average a heatmap along each side that is too long, and enlarge it bilinearly otherwise."""
-    cells_hw = average_areas(heat_hw, list(map(min, heat_hw.shape, size)))
+    cells_hw = average_areas(heat_hw, list(map(min, heat_hw.shape, size, strict=True)))
     if cells_hw.shape == tuple(size):
         return cells_hw
     if cells_hw.max() == cells_hw.min():  # Rounding must not turn an empty map into a pattern.
@@ -70,7 +70,7 @@ def average_areas(heat_HW: Tensor, size: Sequence[int]) -> Tensor:
     """Resize a map so that each new pixel is the exact mean of the area that it covers."""
     if heat_HW.shape == tuple(size):
         return heat_HW
-    rows_hH, columns_wW = map(_compute_overlaps, size, heat_HW.shape)
+    rows_hH, columns_wW = map(_compute_overlaps, size, heat_HW.shape, strict=True)
     return (rows_hH @ heat_HW.double() @ columns_wW.T).float()
 
 
@@ -106,7 +106,7 @@ def _check_covers_input(
 
 
 def _limit_resolution(heat_HW: Tensor, input_hw: Sequence[int]) -> Heatmap:
-    size = list(map(min, heat_HW.shape, input_hw))
+    size = list(map(min, heat_HW.shape, input_hw, strict=True))
     had_blocks = is_coarser(size, input_hw)
     return Heatmap(average_areas(heat_HW, size), is_read_as_before=False, had_blocks=had_blocks)
 

@@ -31,7 +31,9 @@ class NetworkState:
     def has_changed(self) -> bool:
         """Compare the network with this state. The host waits only once for each device."""
         objects = self._list_objects()
-        if len(objects) != len(self._objects) or any(map(is_not, objects, self._objects)):
+        if len(objects) != len(self._objects) or any(
+            map(is_not, objects, self._objects, strict=True)
+        ):
             return True
         if self._list_formats() != self._formats:
             return True

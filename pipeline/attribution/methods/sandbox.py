@@ -164,7 +164,7 @@ class _NetworkCopy:
     def __init__(self, source: nn.Module):
         self.network = _copy_network(source)
         self.batch_sizes: list[list[int]] = []
-        if self.network is not source and not isinstance(source, torch.jit.ScriptModule):
+        if self.network is not source:
             layers = (x for x in self.network.modules() if isinstance(x, nn.Conv2d | nn.Linear))
             self.batch_sizes = list(map(_record_batch_sizes, [self.network, *islice(layers, 1)]))
         self._state = NetworkState(self.network, source)

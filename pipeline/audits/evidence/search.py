@@ -181,7 +181,7 @@ def to_readings(outputs: Outputs) -> list[Reading]:
     """
     log_odds = outputs.value_C.clamp(-MAX_LOG_ODDS, MAX_LOG_ODDS).tolist()
     deficits = (outputs.logits_CT[:, -1] - outputs.logits_CT[:, 0]).tolist()
-    return list(map(Reading, log_odds, outputs.prediction_C.tolist(), deficits))
+    return list(map(Reading, log_odds, outputs.prediction_C.tolist(), deficits, strict=True))
 
 
 def build_query(sets: Sequence[Collection[int]], n_players: int) -> Coalitions:

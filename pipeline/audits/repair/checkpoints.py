@@ -82,7 +82,9 @@ def _find_names(state: StateDict, parameter: Tensor) -> list[str]:
 
 def _have_equal_values(state: StateDict, other: StateDict) -> bool:
     """Return whether two state dicts hold the same values in the same order, under any names."""
-    return len(state) == len(other) and all(map(_equals, state.values(), other.values()))
+    return len(state) == len(other) and all(
+        map(_equals, state.values(), other.values(), strict=True)
+    )
 
 
 def _equals(stored: Tensor, loaded: Tensor) -> bool:

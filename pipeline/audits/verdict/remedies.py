@@ -91,7 +91,7 @@ def forecast_probe(
         )
         centre_D, scale = fitted_mD.mean(0), float(np.sqrt(fitted_mD.var(0).sum())) or 1.0
         probe = LogisticRegression(
-            C=1 / (PROBE_PENALTY * len(fitted_m)), class_weight="balanced", max_iter=500
+            alpha=PROBE_PENALTY * len(fitted_m), class_weight="balanced", max_iter=500
         )
         probe.fit((fitted_mD - centre_D) / scale, images.label_n[fitted_m])
         return np.asarray(probe.predict((judged_pD - centre_D) / scale))

@@ -1,4 +1,4 @@
-"""Recognise model files that only their own trainer can open, and say how to get to a verdict."""
+"""Recognise model files that we cannot open, and say how to convert them."""
 
 import zipfile
 from collections.abc import Collection
@@ -6,15 +6,26 @@ from contextlib import suppress
 from pathlib import Path
 from shlex import quote
 
-from .torch_files import checkpoint_names_module
+from .torch_files import checkpoint_names_module, detect_torch_file_kind
+
+_TORCHSCRIPT = """\
+This is a TorchScript file, which PyTorch can no longer load. Export the original network instead:
+    import torch
+    images = torch.zeros(2, 3, 224, 224)  # Give the size of your input.
+    shapes = [{{0: torch.export.Dim.DYNAMIC}}]
+    program = torch.export.export(network.eval(), (images,), dynamic_shapes=shapes)
+    torch.export.save(program, {pt2!r})
+Then give model={quoted_pt2}. If you lack the network, get the program with PyTorch 2.15:
+    from torch._export.converter import TS2EPConverter
+    program = TS2EPConverter(torch.jit.load({path!r}).eval(), (images,)).convert()"""
 
 _ULTRALYTICS = """\
 This is a checkpoint of Ultralytics, which runs code when it is opened. If you trust it, export it \
 where Ultralytics is installed:
     from ultralytics import YOLO
-    YOLO({path!r}).export(format="torchscript")
+    YOLO({path!r}).export(format="onnx", dynamic=True)
 Then audit the export, which records its classes and its preprocessing:
-    pixel-quorum audit <images> model={torchscript}"""
+    pixel-quorum audit <images> model={quoted_onnx}"""
 
 _FASTAI_LEARNER = """\
 This is a Learner of fastai, which runs code when it is opened. If you trust it, run these lines \
@@ -68,13 +79,14 @@ def explain_trainer_file(path: str) -> str:
     if not (template := _choose_template(file)):
         return ""
     file = file if file.name else file.absolute()
-    onnx = str(file.with_suffix(".onnx"))
+    onnx, pt2 = str(file.with_suffix(".onnx")), str(file.with_suffix(".pt2"))
     return template.format(
         path=str(file),
         quoted=quote(str(file)),
         onnx=onnx,
         quoted_onnx=quote(onnx),
-        torchscript=quote(str(file.with_suffix(".torchscript"))),
+        pt2=pt2,
+        quoted_pt2=quote(pt2),
         option="--saved-model" if file.is_dir() else "--tflite",
     )
 
@@ -89,6 +101,8 @@ def _choose_template(path: Path) -> str:
     with suppress(OSError, zipfile.BadZipFile):
         if not path.is_file():
             return _TENSORFLOW if (path / "saved_model.pb").is_file() else ""
+        if detect_torch_file_kind(str(path)) == "torchscript":
+            return _TORCHSCRIPT
         if checkpoint_names_module(str(path), "ultralytics.nn.tasks"):
             return _ULTRALYTICS
         if checkpoint_names_module(str(path), "fastai.learner"):

@@ -121,7 +121,9 @@ def read_row_values(run: RunDir, options: AggregationOptions) -> RowValues:
         has_curve and is_optimised(key, measure, settings[key["fingerprint"]])
         for key, measure, has_curve in zip(keys, measures, have_curves, strict=True)
     ]
-    facts = list(map(GroupFacts, order_fingerprints, n_empty, have_curves, are_optimised))
+    facts = list(
+        map(GroupFacts, order_fingerprints, n_empty, have_curves, are_optimised, strict=True)
+    )
     own_errors = compress(errors, in_subset_N[failed_rows])
     for group, error in zip(group_N[~stored_rows.ok_N].tolist(), own_errors, strict=True):
         facts[group].errors[error or ""] += 1

@@ -107,7 +107,7 @@ def compute_drift(pairs: MatchedRows, top: float) -> pa.Table:
     The result has `DRIFT_SCHEMA`. `top` is the fraction of the players that `overlap` considers.
     """
     indices = pairs.indices_P, pairs.against_indices_P
-    run, against = map(_PairedSide, pairs.sides, indices)
+    run, against = map(_PairedSide, pairs.sides, indices, strict=True)
     types, type_P = find_distinct_pairs(pairs.sides, indices, TYPE_COLUMNS)
     blocks = []
     for start, end in pairwise(np.flatnonzero(np.diff(type_P, prepend=-1, append=-1))):

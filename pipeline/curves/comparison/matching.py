@@ -260,7 +260,7 @@ def match_rows(
         for source, wanted, option in zip(runs, where, options, strict=True)
     ]
     side, against_side = sides = tuple(
-        map(_keep_successful_rows, runs, _label_metrics(runs, tables))
+        map(_keep_successful_rows, runs, _label_metrics(runs, tables), strict=True)
     )
     codes = _number_keys(sides, key_columns)
     for arguments in zip(sides, codes, options, strict=True):

@@ -101,7 +101,9 @@ def _compare_different_orders(first: Orders, second: Orders, top: float) -> list
 def _compute_kendall_tau(first: Orders, second: Orders) -> np.ndarray:
     n_players = first.position_nN.shape[1]
     if n_players > MAX_PLAYERS_FOR_PAIRS:
-        return np.array([x[0] for x in map(kendalltau, first.position_nN, second.position_nN)])
+        return np.array(
+            [x[0] for x in map(kendalltau, first.position_nN, second.position_nN, strict=True)]
+        )
     sides = [np.ascontiguousarray(x.position_nN.T, np.int16) for x in (first, second)]
     surplus_n = np.zeros(len(first.length_n))
     for player in range(1, n_players):

@@ -138,5 +138,9 @@ def _read_sizes(file: TableFile) -> list[tuple[float, float] | None]:
     for pair in SIZE_COLUMNS:
         width, height = (find_field(file.schema.names, [name]) for name in pair)
         if width and height:
-            return list(map(parse_image_size, file.read_column(width), file.read_column(height)))
+            return list(
+                map(
+                    parse_image_size, file.read_column(width), file.read_column(height), strict=True
+                )
+            )
     return [None] * sum(file.group_sizes)

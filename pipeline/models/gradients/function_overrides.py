@@ -3,7 +3,6 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-import torch
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
@@ -46,15 +45,11 @@ def check_functions_can_be_overridden(module: nn.Module) -> None:
 
     Overrides would have no effect there, so a method would silently use plain gradients.
     """
-    has_weights = any(True for _ in module.parameters())
-    for part in module.modules():
-        # A scripted activation is harmless. torch.jit.freeze hides all weights.
-        is_scripted = isinstance(part, torch.jit.ScriptModule) and (
-            not has_weights or any(True for _ in part.parameters())
+    if any(
+        isinstance(part, ExportedNetwork) or is_exported_graph(part) for part in module.modules()
+    ):
+        raise UsageError(
+            "This method changes the backward pass of each layer, which torch.export does not "
+            "allow. Pass the original PyTorch module, or use a method with plain gradients, such "
+            "as integrated_gradients."
         )
-        if is_scripted or isinstance(part, ExportedNetwork) or is_exported_graph(part):
-            raise UsageError(
-                "This method changes the backward pass of each layer, which TorchScript and "
-                "torch.export do not allow. Pass the original PyTorch module, or use a method with "
-                "plain gradients, such as integrated_gradients."
-            )

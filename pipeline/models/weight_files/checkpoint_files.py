@@ -49,12 +49,6 @@ def load_checkpoint_file(path: str) -> Any:
                 f"{prefix} is a program of torch.export, not a checkpoint. If you trust it, give "
                 f"it as model={path}, without model.weights."
             )
-        if kind == "torchscript":
-            raise UsageError(
-                f"{prefix} is a TorchScript program, not a checkpoint. If you trust it, give it as "
-                f"model={path}, or extract its weights with "
-                f"`torch.save(torch.jit.load({path!r}).state_dict(), 'weights.pth')`."
-            )
         return load_pickle_safely(path).content
     except UsageError:
         raise

@@ -5,6 +5,7 @@ import re
 import shlex
 from collections.abc import Sequence
 from itertools import pairwise
+from typing import NamedTuple
 
 from hydra.core.override_parser.types import Quote, QuotedString
 
@@ -19,27 +20,32 @@ from .yaml_files import CONF_DIR
 ALLOW_PIPE_SETTING = "dataset.allow_pipe"
 _SOURCE_SETTINGS = ("dataset", "dataset.shards")
 
-HYDRA_FLAGS = {"--hydra-help", "--version", "--info", "--shell-completion", "--experimental-rerun"}
-"""The flags that are about Hydra itself, and that Hydra handles."""
-# These are Hydra's flags and --help-all. Each long name is mapped to its short name.
-_FLAGS_WITH_VALUE = {
-    "--cfg": "-c",
-    "--package": "-p",
-    "--config-dir": "-cd",
-    "--config-name": "-cn",
-    "--config-path": "-cp",
-    "--info": "-i",
-    "--experimental-rerun": "",
-}
-_FLAGS_WITHOUT_VALUE = {
-    "--help": "-h",
-    "--help-all": "",
-    "--multirun": "-m",
-    "--resolve": "",
-    "--run": "-r",
-    "--hydra-help": "",
-    "--version": "",
-    "--shell-completion": "-sc",
+INFO_TOPICS = ("all", "config", "defaults", "defaults-tree", "plugins", "searchpath")
+
+
+class Flag(NamedTuple):
+    """A word with dashes that a command accepts."""
+
+    short_name: str
+    description: str
+    takes_value: bool = False
+
+
+FLAGS = {
+    "--cfg": Flag("-c", "Print the settings (job, hydra or all) instead of running.", True),
+    "--package": Flag("-p", "With --cfg, print only this setting.", True),
+    "--config-dir": Flag("-cd", "Add a folder of your own presets.", True),
+    "--config-name": Flag("-cn", "Start from this settings file.", True),
+    "--config-path": Flag("-cp", "The same as --config-dir.", True),
+    "--info": Flag("-i", f"Print how Hydra composes the settings ({', '.join(INFO_TOPICS)})."),
+    "--help": Flag("-h", "Explain the command."),
+    "--help-all": Flag("", "Explain the command and all of its settings."),
+    "--multirun": Flag("-m", "Run a sweep."),
+    "--resolve": Flag("", "With --cfg, resolve the interpolations."),
+    "--run": Flag("-r", "Run the command once, which is the default."),
+    "--hydra-help": Flag("", "List these flags and Hydra's own groups."),
+    "--version": Flag("", "Print Hydra's version."),
+    "--shell-completion": Flag("-sc", "Print the script for tab completion, as in install=bash."),
 }
 
 
@@ -99,8 +105,9 @@ def _consume_flag(word: str, remaining: list[str]) -> tuple[str, str]:
     """Return a flag's long name and its value, which may be popped from the remaining words."""
     _, equals_sign, value = word.partition("=")
     flag = _find_long_flag(word, remaining)
-    if flag in _FLAGS_WITH_VALUE and not equals_sign and remaining:
-        value = remaining.pop(0)
+    if not equals_sign and remaining:
+        is_topic = flag == "--info" and re.fullmatch(r"\w[\w-]*", remaining[0])
+        value = remaining.pop(0) if FLAGS[flag].takes_value or is_topic else ""
     return flag, value
 
 
@@ -114,9 +121,11 @@ def _consume_override(word: str, remaining: list[str]) -> str:
 def _find_long_flag(word: str, remaining: Sequence[str]) -> str:
     """Return the long name of a short or abbreviated flag, or raise UsageError if there is none."""
     name, _, value = word.partition("=")
-    for long_name, short_name in (_FLAGS_WITH_VALUE | _FLAGS_WITHOUT_VALUE).items():
-        if name == short_name or (len(name) > 2 and long_name.startswith(name)):
+    for long_name, flag in FLAGS.items():
+        if name == flag.short_name or (len(name) > 2 and long_name.startswith(name)):
             return long_name
+    if name == "--experimental-rerun":
+        raise UsageError(f"{name} cannot work here. Repeat the command in <out>/command.txt.")
     next_is_value = remaining and "=" not in remaining[0] and not remaining[0].startswith("-")
     value = value or (remaining[0] if next_is_value else "...")
     override = f"{name.lstrip('-').replace('-', '_')}={value}"

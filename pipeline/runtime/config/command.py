@@ -16,7 +16,6 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, NoReturn
 
-import hydra
 from hydra.core.config_store import ConfigStore
 from hydra.core.utils import configure_log
 from omegaconf import DictConfig, OmegaConf
@@ -37,17 +36,18 @@ from ..run.settings import WORKER_ENVIRONMENT
 from ..sweep import Combination, Sweep
 from ..sweep.grid import run_in_turn
 from . import history
-from .arguments import HYDRA_FLAGS, find_typed_pipes, split_arguments
+from .arguments import find_typed_pipes, split_arguments
 from .composition import compose_config, resolve_settings, split_overrides
 from .dataset_names import separate_from_stored_datasets, separate_swept_datasets
 from .help_text import format_help
+from .hydra_flags import HYDRA_FLAGS, answer_hydra_flag
 from .hydra_settings import check_hydra_settings, expand_configured_sweep
 from .job_schemas import RunConfig
 from .machine_checks import prepare_machine
 from .named_lists import NamedList
 from .output_files import check_output_files
 from .sweeps import iterate_valid_settings, parse_sweep
-from .yaml_files import CONF_DIR, SEARCH_PATH_PREFIX
+from .yaml_files import SEARCH_PATH_PREFIX
 
 OBJECT_STORE_PACKAGES = (
     "aiobotocore",
@@ -188,8 +188,8 @@ class Command:
         overrides += _list_search_paths(flags)
         if "--help" in flags or "--help-all" in flags:
             self._print_help(overrides, complete="--help-all" in flags)
-        elif HYDRA_FLAGS & set(flags):
-            hydra.main(str(CONF_DIR), self.name, version_base="1.3")(lambda config: None)()
+        elif flags.keys() & HYDRA_FLAGS:
+            answer_hydra_flag(flags, overrides, self.name, self.schema)
         else:
             with allow_pipes(find_typed_pipes(overrides)):
                 self._run(flags, overrides, owns_process)

@@ -133,7 +133,7 @@ def _resolve_model(text: str) -> Shorthand | None:
     if text.lower().endswith(".onnx"):
         return Shorthand("onnx", {"name": path})
     file_kind = detect_torch_file_kind(path)
-    if file_kind in ("export", "torchscript") or text.lower().endswith(".pt2"):
+    if file_kind == "export" or text.lower().endswith(".pt2"):
         return Shorthand("program", {"name": path})
     if file_kind == "checkpoint" or text.lower().endswith(CHECKPOINT_SUFFIXES):
         return _resolve_checkpoint(text)

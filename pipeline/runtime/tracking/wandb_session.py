@@ -12,6 +12,7 @@ from concurrent.futures import Future, wait
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
+from ...core.system.error_messages import end_sentence, format_one_line
 from ...errors import RunError
 
 SERVICE_VARIABLE = "WANDB_SERVICE"
@@ -91,10 +92,17 @@ def _start_session() -> Any:
         except BaseException as error:
             session.set_exception(error)
 
+    cause = ""
     if all(setup.done() for setup in _ABANDONED_SETUPS):
         timeout_s = float(os.environ.get("WANDB__SERVICE_WAIT") or 30) + SETUP_MARGIN_S
         threading.Thread(target=set_up, name="wandb", daemon=True).start()
-        if wait([session], timeout_s).done:
+        if not wait([session], timeout_s).done:
+            _ABANDONED_SETUPS.append(session)
+        elif not isinstance(session.exception(), wandb.Error):
             return session.result()
-        _ABANDONED_SETUPS.append(session)
-    raise RunError("W&B's service has not started. Set WANDB__SERVICE_WAIT to wait more seconds.")
+        else:
+            cause = f" {end_sentence(format_one_line(session.exception()))}"
+    raise RunError(
+        f"W&B's service has not started.{cause} Set WANDB__SERVICE_WAIT to wait more seconds, or "
+        "use tracking=disabled."
+    )

@@ -68,7 +68,7 @@ def compute_reference_heatmap(vit, x_1CHW, target: int, read: str) -> torch.Tens
     values, places = zip(*terms, strict=True)
     outputs_K = logits_K if read == "logit" else logits_K.softmax(0)
     gradients = torch.autograd.grad(outputs_K[target], places)
-    return sum(product.sum(2) for product in map(torch.mul, values, gradients))[0, 1:]
+    return sum(product.sum(2) for product in map(torch.mul, values, gradients, strict=True))[0, 1:]
 
 
 @pytest.mark.parametrize("read", ["log_odds", "logit"])

@@ -406,7 +406,7 @@ def test_the_same_stored_heatmap_is_not_compared_between_two_checkpoints(tmp_pat
         ]
         return write_parts(tmp_path / weights, (rows, make_provenance(weights)))
 
-    old, new, same = map(write_checkpoint, ("old", "new", "same"), ("12", "13", "12"))
+    old, new, same = map(write_checkpoint, ("old", "new", "same"), ("12", "13", "12"), strict=True)
     pairs, (note,) = match_rows(new, old, across=["model"]).drop_reused_heatmaps()
     assert compute_drift(pairs, 0.5)["key"].to_pylist() == ["b"] and "moxi is not compared" in note
     with pytest.raises(UsageError, match="same stored heatmaps"):

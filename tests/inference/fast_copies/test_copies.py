@@ -124,7 +124,7 @@ def test_a_copy_is_close_to_its_model_and_independent_of_its_batch(cnn, network,
     torch.testing.assert_close(
         compute_masked_logits(fast_model, masking, image, empty_1N), expected_1K, atol=0.05, rtol=0
     )
-    assert all(map(torch.equal, weights, model.module.parameters()))
+    assert all(map(torch.equal, weights, model.module.parameters(), strict=True))
 
 
 @pytest.mark.thorough

@@ -330,7 +330,6 @@ def test_the_console_script_lists_jobs_and_refuses_others(monkeypatch, capsys):
     )
 
 
-@pytest.mark.xfail(sys.version_info >= (3, 14), reason="Hydra 1.3's parser fails on Python 3.14.")
 @pytest.mark.parametrize(
     ("typed", "offered"),
     [

@@ -120,7 +120,7 @@ class ForegroundWork(GroupWork):
         )
         patches = [maps_IhwD[:, lines][:, :, lines].flatten(0, 2) for lines in (CORNERS, CENTRE)]
         # The weight of the penalty for each patch is the same however many images there are.
-        probe = LogisticRegression(C=N_TRAINING_IMAGES / len(records))
+        probe = LogisticRegression(alpha=len(records) / N_TRAINING_IMAGES)
         return probe.fit(torch.cat(patches).numpy(), np.repeat([0, 1], len(patches[0])))
 
     def _read(self, record: ImageRecord) -> DetectionImage:

@@ -637,4 +637,4 @@ def _build_image_records(evidence: pa.Table, is_sampled_n: np.ndarray) -> list[I
     evidence = evidence.select(list(ImageRecord._fields)).filter(is_sampled_n)
     columns = {name: evidence[name].to_pylist() for name in ImageRecord._fields if name != "cells"}
     columns["cells"] = list(map(encode_cells, evidence["cells"].to_numpy()))
-    return list(map(ImageRecord, *(columns[name] for name in ImageRecord._fields)))
+    return list(map(ImageRecord, *(columns[name] for name in ImageRecord._fields), strict=True))

@@ -239,7 +239,7 @@ def _locate(verdict: Measurements, path: str) -> str:
 
 def _show_closest_pair(copies: Sequence[Copy]) -> list[Picture]:
     pair = max((copy for copy in copies if copy.tiles), key=lambda x: x.similarity, default=None)
-    return list(map(Picture, pair.tiles, PAIR_CAPTIONS)) if pair else []
+    return list(map(Picture, pair.tiles, PAIR_CAPTIONS, strict=True)) if pair else []
 
 
 def _show_pairs(copies: Sequence[Copy], title: str) -> Gallery:

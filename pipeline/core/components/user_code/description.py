@@ -320,10 +320,8 @@ def _list_torch_state(value: Any) -> list[Any]:
         return [str(value.dtype), list(value.shape), content]
     if isinstance(value, torch.utils.hooks.RemovableHandle):
         return ["handle"]
-    if isinstance(value, torch.jit.ScriptFunction):
-        return [value.code]
-    if isinstance(value, torch.jit.ScriptModule | torch.fx.GraphModule):
-        return [getattr(value, "code", ""), dict(value.state_dict()), list(value.children())]
+    if isinstance(value, torch.fx.GraphModule):
+        return [value.code, dict(value.state_dict()), list(value.children())]
     if isinstance(value, torch.nn.Module):
         return [
             (name, list(item.values()) if "_hooks" in name and isinstance(item, dict) else item)

@@ -90,7 +90,8 @@ class Snapshot:
         if self.pickled and self.python != sysconfig.get_python_version():
             raise UsageError(
                 f"{name}: This function was saved by Python {self.python}, and cannot run in "
-                "another version. Use that version, or pass the function again."
+                "another version. Repeat the Python call that has passed it. For a baseline, "
+                "promote that run again."
             )
         for _, text in self.sources.values():
             restore_variables(text)  # This names a variable that was missing in `decode`.

@@ -154,7 +154,9 @@ def measure_errors(actual: Outputs, expected: Outputs) -> Tensor:
         return torch.tensor([logit_error, 0.0])
     if actual.gradients_BCHW is None:
         return torch.tensor([logit_error, math.inf])
-    gradient_errors = map(measure_error, actual.gradients_BCHW, expected.gradients_BCHW)
+    gradient_errors = map(
+        measure_error, actual.gradients_BCHW, expected.gradients_BCHW, strict=True
+    )
     return torch.tensor([logit_error, min(gradient_errors)])
 
 
