@@ -57,7 +57,7 @@ from ..studies.base.work.trials import (
     TrialResult,
     sketch_values,
 )
-from .dry_run import Result, run_for_setting
+from .dry_run import run_for_setting
 from .evaluation import Evaluation
 from .explainer import restore_order
 
@@ -385,7 +385,7 @@ def _open_game(
     return session, (yield from session.open_game(masking))
 
 
-def _run(subject: Subject, coroutine: EngineCoroutine[Result]) -> Result:
+def _run[Result](subject: Subject, coroutine: EngineCoroutine[Result]) -> Result:
     return run_for_setting(subject.setting, Engine(subject.model, counts_flops=False), coroutine)
 
 

@@ -104,7 +104,9 @@ def _skips_outputs(label_n: np.ndarray, prediction_n: np.ndarray) -> bool:
         outputs.append(counts.argmax())
         if label >= len(counts) or not counts[label]:
             n_moved += counts.max()
-    return len(outputs) > 1 and n_moved >= MIN_MOVED_IMAGES and outputs == sorted(set(outputs))
+    return (
+        len(outputs) > 1 and bool(n_moved >= MIN_MOVED_IMAGES) and outputs == sorted(set(outputs))
+    )
 
 
 def _list_images(rows: pa.Table) -> tuple[np.ndarray, np.ndarray]:

@@ -30,7 +30,7 @@ from .function_outputs import (
     remove_activation_layer,
     return_logits,
 )
-from .sandbox import Result, Sandbox
+from .sandbox import Sandbox
 from .single_logit import choose_logit_form, convert_logit
 from .target_use import Edit, TargetedCalls
 
@@ -68,7 +68,7 @@ class UserCallProgram(WholeImageProgram):
         return outputs
 
 
-def call_user_function(
+def call_user_function[Result: (Tensor, float)](
     component: UserFunction,
     model: Model,
     target: int,

@@ -56,7 +56,7 @@ def has_all_classes(images: LabelledImages) -> bool:
     if scores_nK is None or images.outcomes.is_multi_label or images.label_n.min(initial=0) < 0:
         return False
     size_K = np.bincount(images.label_n, minlength=scores_nK.shape[1])
-    return (
+    return bool(
         len(size_K) == scores_nK.shape[1] <= MAX_REFIT_CLASSES and min(size_K) >= MIN_SPLIT_IMAGES
     )
 

@@ -32,7 +32,7 @@ import pyarrow as pa
 from ...errors import RunError
 from ..system.retry import call_with_retries
 from . import parts
-from .directory import READ_THREADS, Result, RunDir
+from .directory import READ_THREADS, RunDir
 from .extracts import extract_rows
 from .footers import find_owners
 from .parts import METADATA_KEY
@@ -80,7 +80,7 @@ def remove_groups(run: RunDir, writer: str, numbers: Iterable[int]) -> None:
     _map_groups(run, writer, numbers, run.remove)
 
 
-def _map_groups(
+def _map_groups[Result](
     run: RunDir, writer: str, numbers: Iterable[int], function: Callable[[str], Result]
 ) -> list[Result]:
     """Apply a function to the paths of groups. An object store gets many requests at once."""

@@ -98,10 +98,10 @@ def _start_session() -> Any:
         threading.Thread(target=set_up, name="wandb", daemon=True).start()
         if not wait([session], timeout_s).done:
             _ABANDONED_SETUPS.append(session)
-        elif not isinstance(session.exception(), wandb.Error):
-            return session.result()
+        elif isinstance(error := session.exception(), wandb.Error):
+            cause = f" {end_sentence(format_one_line(error))}"
         else:
-            cause = f" {end_sentence(format_one_line(session.exception()))}"
+            return session.result()
     raise RunError(
         f"W&B's service has not started.{cause} Set WANDB__SERVICE_WAIT to wait more seconds, or "
         "use tracking=disabled."

@@ -169,4 +169,4 @@ def _is_new_box(box_4: np.ndarray, hidden_HW: np.ndarray) -> bool:
     """Check whether enough of a detected box lies outside the hidden area to be a new object."""
     left, top, right, bottom = (box_4 * DETECTOR_SIDE).round().astype(int)
     inside_hw = hidden_HW[top:bottom, left:right]
-    return bool(inside_hw.size) and inside_hw.mean() < MAX_HIDDEN_SHARE
+    return bool(inside_hw.size and inside_hw.mean() < MAX_HIDDEN_SHARE)

@@ -18,7 +18,7 @@ from ....errors import RunError, UsageError
 from ..errors import translate_write_errors
 from ..settings import RunOptions
 from ..stopping import StopSignal
-from ..user_code.examination_sites import Reply, describe_trial, warn_once
+from ..user_code.examination_sites import describe_trial, warn_once
 from ..user_code.examiner import Examiner
 from .pool import WorkerDiedError, WorkerPool
 from .worker_errors import build_fatal_error, build_placement_error, build_start_error
@@ -37,7 +37,7 @@ class WorkerSite:
     wait_for_pool: Callable[[], WorkerPool]
     stop: StopSignal
 
-    def ask(self, question: Callable[[Examiner], Reply], topic: str) -> Reply:
+    def ask[Reply](self, question: Callable[[Examiner], Reply], topic: str) -> Reply:
         """Return the reply. An actor that dies is replaced, up to `cluster.tries` times."""
         pool, failure = self._pool, RunError()
         with pool.watch_cluster() as check_cluster:
@@ -90,7 +90,7 @@ class WorkerSite:
                 if waited_s > self._options.cluster["placement_timeout_s"]:
                     raise build_placement_error(pool.layout, waited_s)
 
-    def _ask_actor(
+    def _ask_actor[Reply](
         self,
         handle: Any,
         question: Callable[[Examiner], Reply],
