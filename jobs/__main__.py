@@ -62,8 +62,7 @@ def main() -> None:
 def complete(jobs: Collection[str]) -> None:
     """Answer a shell's request for tab completion.
 
-    Hydra completes only settings, so the names of jobs are printed here. To pass a
-    request on to Hydra, the environment variable `COMP_LINE` is rewritten.
+    A job completes its own settings, for which it reads the rewritten variable `COMP_LINE`.
     """
     if "query" not in sys.argv[-1]:  # The shell asks for the script that installs the completion.
         _run_job("run")

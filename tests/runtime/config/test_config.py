@@ -54,6 +54,7 @@ from pixel_quorum.runtime.config.schema import ClusterConfig
 from pixel_quorum.runtime.run.settings import ClusterSettings
 from pixel_quorum.studies.base import build_work
 from tests.support import preset_fingerprints
+from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
 
 JOBS = [
@@ -381,7 +382,7 @@ def test_schema_and_yaml_defaults_agree(command):
     yaml_defaults = yaml.safe_load((CONF_DIR / f"{command.name}.yaml").read_text())
     for field in dataclasses.fields(command.schema):
         value = yaml_defaults.get(field.name)
-        if field.name not in vars(command.schema)["__annotations__"]:
+        if field.name not in command.schema.__annotations__:
             continue  # An inherited field may have a different default in this job.
         if field.default not in (dataclasses.MISSING, MISSING, None) and value:
             assert field.default == value, field.name
@@ -414,3 +415,27 @@ def test_store_error_exits_with_one_line_message(capsys):
     assert capsys.readouterr().err.startswith("error: Unable to locate credentials. Fix this")
     with pytest.raises(ZeroDivisionError):
         _exit_with_message(ZeroDivisionError())
+
+
+@pytest.mark.parametrize(
+    ("arguments", "shown"),
+    [
+        (["--info"], "Installed Hydra Plugins"),
+        (["--info", "defaults", "masking=blur", "model=resnet50"], "masking/blur"),
+        (["--info", "masking=blur", "max_failed=0.5"], "max_failed: 0.5"),
+        (["--hydra-help"], "--config-dir"),
+        (["--version"], "Hydra 1.3"),
+        (["-sc", "install=bash"], "complete -o nospace"),
+    ],
+)
+def test_hydra_answers_its_own_flags(arguments, shown):
+    command = [sys.executable, "-m", "pixel_quorum", "run", *arguments]
+    assert shown in subprocess.check_output(command, text=True)
+
+
+@pytest.mark.parametrize(
+    "arguments", [["--experimental-rerun", "a.pickle"], ["--info", "nothing"], ["-sc", "install=x"]]
+)
+def test_a_flag_that_cannot_work_is_refused(arguments):
+    with pytest.raises(UsageError, match=r"^--"):
+        run_job_inline("run", *arguments)
