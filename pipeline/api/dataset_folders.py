@@ -6,8 +6,11 @@ in common and none of these differs, so that added images and corrected labels k
 
 import filecmp
 import os
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
+
+from PIL import Image
 
 from ..core.system.csv_text import parse_csv
 
@@ -45,8 +48,16 @@ def _can_join(folder: Path, written: Path, paths: set[str], image_root: str | No
     if image_root:
         return _has_image_root(folder, image_root)
     common = [path for path in paths if (folder / path).exists() and (written / path).exists()]
-    are_equal = (filecmp.cmp(folder / path, written / path, shallow=False) for path in common)
-    return bool(common) and all(are_equal)
+    return bool(common) and all(_is_same_image(folder / path, written / path) for path in common)
+
+
+def _is_same_image(stored: Path, written: Path) -> bool:
+    """Compare two copies. Another release of Pillow may compress the same pixels differently."""
+    if filecmp.cmp(stored, written, shallow=False):
+        return True
+    with suppress(OSError), Image.open(stored) as first, Image.open(written) as second:
+        return first == second
+    return False
 
 
 def _has_image_root(folder: Path, image_root: str) -> bool:
