@@ -5,7 +5,6 @@ import logging
 import sys
 from collections.abc import Callable, Sequence
 from difflib import get_close_matches
-from inspect import signature
 from typing import Any
 
 import torch
@@ -16,6 +15,7 @@ from torch.optim.swa_utils import AveragedModel
 from ..core.facts import GIVEN
 from ..core.system.devices import choose_memory_format, is_out_of_memory
 from ..core.system.error_messages import format_one_line
+from ..core.system.signatures import read_parameters
 from ..errors import UsageError
 from .classifier_head import compute_logits
 from .cpu_passes.conv_fusion import merge_layers
@@ -187,7 +187,7 @@ def set_training_mode(module: nn.Module, training: bool) -> None:
     """
     layers: list[Any] = list(module.modules())
     train_methods = {getattr(layer.train, "__func__", layer.train) for layer in layers}
-    if all(list(signature(method).parameters)[-1:] == ["mode"] for method in train_methods):
+    if all(list(read_parameters(method))[-1:] == ["mode"] for method in train_methods):
         try:
             module.train(training)
             return

@@ -1,7 +1,7 @@
 """Load a network from the user's own class and a checkpoint file."""
 
 from dataclasses import dataclass, field
-from inspect import Parameter, signature
+from inspect import Parameter
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +10,7 @@ from torch import nn
 
 from ..core.facts import GIVEN, Source
 from ..core.system.error_messages import translate_errors
+from ..core.system.signatures import read_parameters
 from ..core.system.torch_state import seed_host_generator
 from ..errors import UsageError
 from .functions import import_plugin_callable
@@ -186,7 +187,7 @@ class OwnNetwork:
         """Return the default of each argument of the user's class, or else `Parameter.empty`."""
         create = import_plugin_callable("model.name", self.name, plugins)
         try:
-            return {name: item.default for name, item in signature(create).parameters.items()}
+            return {name: item.default for name, item in read_parameters(create).items()}
         except ValueError:  # Some callables have no signature.
             return {}
 

@@ -4,7 +4,6 @@ import os
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from inspect import signature
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +13,7 @@ from torch import nn
 from ..core.components import compute_fingerprint
 from ..core.facts import Source
 from ..core.system.error_messages import format_one_line
+from ..core.system.signatures import read_parameters
 from ..errors import UsageError
 from .downloads import silence_hub_requests
 from .preprocessing import build_resize_config
@@ -97,7 +97,7 @@ def enable_position_interpolation(network: Any) -> None:
     embeddings = getattr(network.base_model, "embeddings", None)
     if embeddings is None:
         return
-    if INTERPOLATION_ARGUMENT in signature(embeddings.forward).parameters:
+    if INTERPOLATION_ARGUMENT in read_parameters(embeddings.forward):
         embeddings.register_forward_pre_hook(_add_interpolation_argument, with_kwargs=True)
 
 

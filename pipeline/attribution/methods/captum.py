@@ -15,6 +15,7 @@ from torch import Tensor, nn
 
 from ...core.components import suggest_names
 from ...core.system.random_state import seed_global_generators
+from ...core.system.signatures import read_parameters
 from ...errors import UsageError
 from ...inference.engine import ForwardCounter, ObjectRows, Request
 from ...inference.engine.device import to_device, to_host
@@ -73,13 +74,13 @@ class Captum(ScoringMethod):
     @property
     def other_maskings(self) -> tuple[Masking, ...]:
         """The masking `zero` if the class compares the image with that baseline."""
-        has_baseline = "baselines" in inspect.signature(self._class.attribute).parameters
+        has_baseline = "baselines" in read_parameters(self._class.attribute)
         return (Zero(),) if has_baseline and not np.any(self.arguments.get("baselines")) else ()
 
     @property
     def looks_inside(self) -> bool:
         """Whether the class uses the network's layers. Otherwise it takes a `forward_func`."""
-        return self._needs_layer or "model" in inspect.signature(self._class).parameters
+        return self._needs_layer or "model" in read_parameters(self._class)
 
     @property
     def _class_name(self) -> str:
@@ -91,7 +92,7 @@ class Captum(ScoringMethod):
 
     @property
     def _needs_layer(self) -> bool:
-        return "layer" in inspect.signature(self._class).parameters
+        return "layer" in read_parameters(self._class)
 
     @property
     def _reads_layer_input(self) -> bool:
@@ -155,7 +156,7 @@ class Captum(ScoringMethod):
     ) -> Tensor:
         """Return Captum's attribution of the input or of the layer, detached and in fp32."""
         explainer = self._class(model.module, *layer)
-        parameters = inspect.signature(explainer.attribute).parameters
+        parameters = read_parameters(explainer.attribute)
         arguments: dict[str, Any] = {}
         if "target" in parameters:  # The classes for neurons explain no output.
             arguments["target"] = target

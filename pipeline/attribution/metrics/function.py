@@ -15,6 +15,7 @@ from torch import Tensor, nn
 from ...core.components.limits import setting
 from ...core.components.user_code import UserFunction
 from ...core.components.user_code.functions import get_function_name
+from ...core.system.signatures import read_parameters
 from ...errors import UsageError
 from ...inference.engine import ObjectRows, Request
 from ...inference.game import Game, Objective
@@ -188,7 +189,7 @@ class FunctionMetric(MaskReader, UserFunction, place="metric"):
                 measure = Measure(more_is_better=metric.more_is_better)
                 # Its own argument `normalise` decides on the scale.
                 return _Declaration(measure, metric.reads_masks, heatmap_scale="raw")
-            parameters = _read_parameters(function)
+            parameters = _list_parameters(function)
             masks, labels = parameters.get("masks"), parameters.get("labels")
             misnamed = _find_misnamed_targets(list(parameters))
             reads_labels = bool(labels and labels.default is labels.empty and misnamed != "labels")
@@ -283,9 +284,9 @@ def _read_attributes(function: Any) -> dict[str, Any]:
     return declared | {name: getattr(function, name) for name in names if hasattr(function, name)}
 
 
-def _read_parameters(function: Any) -> Mapping[str, inspect.Parameter]:
+def _list_parameters(function: Any) -> Mapping[str, inspect.Parameter]:
     try:
-        return inspect.signature(function).parameters
+        return read_parameters(function)
     except ValueError:  # Some compiled functions have no signature.
         return {}
 
@@ -299,7 +300,7 @@ def _find_misnamed_targets(names: Sequence[str]) -> str:
 
 def _call_with_inputs(name: str, function: Any, inputs: Mapping[str, Any]) -> Any:
     """Pass the inputs by name if the function needs no other names, and otherwise in order."""
-    parameters = _read_parameters(function)
+    parameters = _list_parameters(function)
     required = {
         key
         for key, parameter in parameters.items()

@@ -15,6 +15,7 @@ from typing import Any, Literal, Union, get_args, get_origin
 
 from ...errors import UsageError
 from ..system.error_messages import format_one_line
+from ..system.signatures import read_parameters
 from .suggestions import suggest_names
 
 PROJECT_PACKAGE = "pixel_quorum"
@@ -141,7 +142,7 @@ def _get_parameters(
     node: Mapping[str, Any], allowed: Sequence[str]
 ) -> Mapping[str, inspect.Parameter]:
     """Check a component's settings, import its class and return the constructor's parameters."""
-    return inspect.signature(import_component_class(node, "", allowed)).parameters
+    return read_parameters(import_component_class(node, "", allowed))
 
 
 def _find_unknown_key(
@@ -230,7 +231,7 @@ def _import_class(target: str, name: str, allowed: Sequence[str]) -> type:
 def _check_arguments(component_class: type, arguments: Mapping[str, Any], name: str) -> None:
     """Raise UsageError for an unknown, missing or wrongly typed constructor argument."""
     class_name = component_class.__name__
-    parameters = inspect.signature(component_class).parameters
+    parameters = read_parameters(component_class)
     unknown_key = _find_unknown_key(list(arguments), parameters)
     if unknown_key is not None:
         suggestion = suggest_names(unknown_key, list(parameters))

@@ -4,7 +4,6 @@ The suffix Q counts the distinct questions in a batch, K the sequence positions 
 read, T the tokens of a reply, and V the vocabulary.
 """
 
-import inspect
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar
@@ -14,6 +13,7 @@ from torch import Tensor
 from torch.nn.utils.rnn import pad_sequence
 
 from ...core.system.devices import to_device
+from ...core.system.signatures import read_parameters
 from ..map_layouts import ImageTokenLayout
 from ..questions import Question, QuestionNetwork
 from .language_inputs import LanguageInputs, Prompt
@@ -57,7 +57,7 @@ class LanguageModel(QuestionNetwork):
         self.inputs = LanguageInputs(processor)
         token_ids = (getattr(network.config, key, None) for key in IMAGE_TOKEN_CONFIG_KEYS)
         self.image_token_ids = sorted({token_id for token_id in token_ids if token_id is not None})
-        self._can_select_logits = "logits_to_keep" in inspect.signature(network.forward).parameters
+        self._can_select_logits = "logits_to_keep" in read_parameters(network.forward)
 
     def compute_values(self, x_BCHW: Tensor, questions: Sequence[WordsQuestion]) -> Tensor:
         """Return the mean probability of each question's chosen tokens.

@@ -7,12 +7,13 @@ import io
 import pickle
 import sys
 import threading
-from collections.abc import Callable, Collection, Mapping
-from contextlib import ExitStack
+from annotationlib import Format, get_annotations
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from functools import lru_cache, partial
 from importlib import import_module
-from types import ModuleType, SimpleNamespace
+from types import FunctionType, ModuleType, SimpleNamespace
 from typing import Any
 
 import cloudpickle
@@ -156,10 +157,24 @@ class ClassKeepingPickler(cloudpickle.Pickler):
         """Return cloudpickle's reduction. For a class, its last entry sets the attributes."""
         if isinstance(obj, ModuleType) and type(obj) is not ModuleType:  # As torch.backends is.
             return import_module, (obj.__name__,)
-        reduction: Any = super().reducer_override(obj)
+        with _quote_annotations(obj):
+            reduction: Any = super().reducer_override(obj)
         if isinstance(obj, type) and isinstance(reduction, tuple) and callable(reduction[-1]):
             return (*reduction[:-1], partial(_fill_new_class, reduction[-1]))
         return reduction
+
+
+@contextmanager
+def _quote_annotations(value: Any) -> Iterator[None]:
+    """Give a function its annotations as text in a block. They may name what is not imported."""
+    if not (isinstance(value, FunctionType) and (annotate := value.__annotate__)):
+        yield
+        return
+    value.__annotations__ = get_annotations(value, format=Format.STRING)
+    try:
+        yield
+    finally:
+        value.__annotate__ = annotate
 
 
 def _fill_new_class(set_state: Callable[[type, Any], Any], cls: type, state: Any) -> None:

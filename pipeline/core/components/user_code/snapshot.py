@@ -18,6 +18,7 @@ from typing import Any
 
 from ....errors import UsageError
 from ...system.error_messages import end_sentence, format_one_line, translate_errors
+from ...system.signatures import read_parameters
 from ...system.variable_references import hide_variables, note_references, restore_variables
 from ..fingerprints import compute_fingerprint
 from ..names import get_component_name
@@ -166,14 +167,14 @@ def _build_snapshot(value: Any, description: CodeDescription, importer: SourceIm
     values: dict[str, Any] = {}
     with suppress(TypeError, ValueError):  # Some compiled functions have no signature.
         is_instance = is_method and not isinstance(value, type)
-        signature = inspect.signature(type(value) if is_instance else value)
+        signature = read_parameters(type(value) if is_instance else value)
         parameters = [
             "**" if parameter.kind is parameter.VAR_KEYWORD else name
-            for name, parameter in signature.parameters.items()
+            for name, parameter in signature.items()
         ]
         values = {
             name: getattr(value, name, None) if is_instance else parameter.default
-            for name, parameter in signature.parameters.items()
+            for name, parameter in signature.items()
         }
     settings = None
     with suppress(TypeError):

@@ -3,6 +3,8 @@
 A worker process imports this module first. PyTorch is imported only when the worker is constructed.
 """
 
+from __future__ import annotations  # Ray would evaluate them, and some names are not imported.
+
 import asyncio
 import gc
 import os
