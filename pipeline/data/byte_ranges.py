@@ -1,6 +1,5 @@
 """Read byte ranges of local and remote files, and retry while the storage fails."""
 
-import datetime
 import errno
 import os
 import stat
@@ -12,6 +11,7 @@ from typing import Any
 import fsspec
 
 from ..core.system.error_messages import end_sentence, format_one_line
+from ..core.system.file_stamps import get_file_stamp
 from ..core.system.pipe_permission import PIPE_PREFIX
 from ..core.system.retry import call_with_retries
 from ..errors import UsageError
@@ -33,18 +33,6 @@ HTTP_TIMEOUT_S = 30
 _LOCAL_STRIDE_BYTES = 1 << 20
 _REMOTE_STRIDE_BYTES = 16 << 20
 _PERMANENT_ERRORS = (ValueError, PermissionError, IsADirectoryError, NotADirectoryError)
-_STAMP_FIELDS = (
-    "ETag",
-    "etag",
-    "md5Hash",
-    "LastModified",
-    "Last-Modified",
-    "last_modified",
-    "mtime",
-    "blob_id",  # This field and the next come from hf://.
-    "xet_hash",
-)
-"""The fields of fsspec's file information that change when the file changes."""
 
 
 class NotSeekableError(UsageError):
@@ -121,13 +109,13 @@ class RangeReader:
     """A file that is read at arbitrary offsets, with a read-ahead buffer.
 
     Attributes:
-        stamp: A text that changes when the file changes, or None if the storage offers none.
+        stamp: A text that changes when the file changes.
         fetch: Reads the bytes from a start offset up to an end offset.
         stride: The number of bytes per read that suits a scan through the whole file.
     """
 
     size: int
-    stamp: str | None
+    stamp: str
     fetch: Callable[[int, int], bytes]
     stride: int
     _buffer_offset: int = field(default=0, init=False)
@@ -234,11 +222,3 @@ def _build_remote_reader(url: str) -> RangeReader:
         return read_with_retries(lambda: read_range(fs, path, start, end), url)
 
     return RangeReader(info["size"], get_file_stamp(info), fetch, _REMOTE_STRIDE_BYTES)
-
-
-def get_file_stamp(info: Mapping[str, Any]) -> str | None:
-    """Join a file's size with its ETag, checksum or modification time. Without these, give None."""
-    markers = [info[name] for name in _STAMP_FIELDS if info.get(name)]
-    if not markers and isinstance(info.get("created"), datetime.datetime):
-        markers = [info["created"].isoformat()]
-    return "-".join(map(str, [info["size"], *markers])) if markers else None

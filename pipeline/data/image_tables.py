@@ -113,8 +113,8 @@ class ImageTables:
                 members["json"] = ExtendedJson(members.get("json"), box_fields[position])
             return members
 
-        stamp = reader.stamp or ""
-        if stamp and (box_fields or self.label_separator or any(own[1:] for own in label_sets)):
+        stamp = reader.stamp
+        if box_fields or self.label_separator or any(own[1:] for own in label_sets):
             stamp += (
                 f" {self.convention.box_format} {self.convention.box_units} {self.label_separator}"
             )

@@ -13,6 +13,7 @@ import fsspec
 import numpy as np
 
 from ..core.system.error_messages import translate_errors
+from ..core.system.file_stamps import get_file_stamp
 from ..errors import UsageError
 from .byte_ranges import read_with_retries
 from .folder_form import is_folder_of_tars
@@ -176,7 +177,8 @@ def stamp_folder(setting: str, url: str) -> str:
         fs, root = fsspec.core.url_to_fs(url)
         fs.invalidate_cache()
         files = fs.find(root, detail=True)
-    return hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest()[:16]
+    stamps = sorted((path, get_file_stamp(info)) for path, info in files.items())
+    return hashlib.sha256(repr(stamps).encode()).hexdigest()[:16]
 
 
 def read_optional_file(url: str) -> bytes | None:

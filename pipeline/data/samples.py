@@ -19,7 +19,7 @@ class SampleRef:
         members: The location of each member, by extension. See `members.MemberLocation`.
         error: The reason why the sample cannot be read, if indexing has already found a reason.
         source: If `url` is a copy in the cache, the archive from which it was made.
-        stamp: A text that changes with the shard's file, if the storage offers one.
+        stamp: A text that changes with the shard's file.
         keeps_download: Whether bytes from a remote tar are kept in the cache for later reads.
     """
 

@@ -28,7 +28,7 @@ class ShardIndex:
 
     Attributes:
         shard: The name of the shard in result rows.
-        stamp: A text that changes when the shard changes. It is empty if the storage offers none.
+        stamp: A text that changes when the shard changes.
         samples: A table with `INDEX_SCHEMA`. Its column `extensions` indexes `extensions`.
         extensions: The distinct extensions of the shard's members.
         skipped_files_warning: A message about files that belong to no sample, or an empty string.

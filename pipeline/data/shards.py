@@ -283,7 +283,7 @@ class Shards(ShardClasses, ShardSplits):
         When the stamp changes, existing rows are compared with the shard's samples once. Runs
         store the stamps, so the appended words must not change.
 
-        An empty stamp stays empty. Nothing is appended either if `exif` is not None, all images are
+        Nothing is appended if `exif` is not None, all images are
         JPEGs, and the class names are ImageNet's or unavailable.
         """
         if self.exif is None:
@@ -296,9 +296,7 @@ class Shards(ShardClasses, ShardSplits):
             reading += " named from 1" if self.counts_labels_from_one else " named"
         if self._box_settings:
             reading += f" {json.dumps(self._box_settings)}"
-        if index.stamp and reading:
-            return f"{index.stamp}{STAMP_SEPARATOR}{reading}"
-        return index.stamp
+        return f"{index.stamp}{STAMP_SEPARATOR}{reading}" if reading else index.stamp
 
     @property
     def _box_settings(self) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from ..analysis.report.content import IMAGE_ERROR_PREFIX
 from ..core.components import compute_fingerprint
 from ..core.storage import RowKind, RowScope, RunDir
 from ..core.storage.outdated import SCOPE_FOLDER
-from ..data.byte_ranges import get_file_stamp
+from ..core.system.file_stamps import get_file_stamp, is_lasting
 from ..studies.base import StudySummary
 from . import tracking
 from .config import history
@@ -98,5 +98,7 @@ class ReportRecord:
         fs: Any = self._run.fs
         for name in set(self._run.list_names()) - IGNORED_NAMES:
             for path, info in fs.find(self._run.path(name), detail=True).items():
-                stamp = None if path.endswith(REWRITTEN_SUFFIXES) else get_file_stamp(info)
-                yield path, stamp or hashlib.sha256(fs.cat_file(path)).hexdigest()
+                stamp = get_file_stamp(info)
+                if path.endswith(REWRITTEN_SUFFIXES) or not is_lasting(stamp):
+                    stamp = hashlib.sha256(fs.cat_file(path)).hexdigest()
+                yield path, stamp

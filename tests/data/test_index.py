@@ -8,7 +8,6 @@ from collections import Counter
 import fsspec
 import numpy as np
 import pytest
-from fsspec.implementations.memory import MemoryFileSystem
 
 from pixel_quorum.core.system import retry
 from pixel_quorum.data import StorageUnavailableError, byte_ranges, members
@@ -20,6 +19,7 @@ from pixel_quorum.data.tar.tar_headers import escape_member_name
 from pixel_quorum.data.tar.tar_index import load_tar_index
 from pixel_quorum.errors import UsageError
 from tests.support.files import write_tar
+from tests.support.tagged_store import TaggedStore
 
 MEMBER_NAMES = [f"{k}.{e}" for k in "abcde" for e in ("jpg", "cls")]
 
@@ -297,15 +297,11 @@ def test_malformed_class_names_are_refused(tmp_path):
             Shards(name="x", shards="x", class_names=f"{tmp_path}/names.json").names()
 
 
-class CountingFileSystem(MemoryFileSystem):
+class CountingFileSystem(TaggedStore):
     """A store that counts its requests."""
 
     protocol = "headers"
     requests: list[int] = []
-
-    @classmethod
-    def _strip_protocol(cls, path):
-        return super()._strip_protocol(path.replace("headers://", "memory://"))
 
     def cat_file(self, path, start=None, end=None, **kwargs):
         self.requests.append(end - start)

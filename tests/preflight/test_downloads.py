@@ -2,24 +2,23 @@
 
 from unittest.mock import Mock
 
-import fsspec
-
 from pixel_quorum.data import members
 from pixel_quorum.data.shards import Shards
 from pixel_quorum.preflight.classified_sample import ClassifiedSample
 from tests.support.files import write_tar
+from tests.support.tagged_store import TaggedStore
 
 
 def test_checked_images_are_downloaded_again_only_if_their_tar_changes(
     small_model, photographs, tmp_path, monkeypatch
 ):
-    url, image = f"memory://{tmp_path.name}/a.tar", min(photographs.values(), key=len)
+    url, image = f"tagged://{tmp_path.name}/a.tar", min(photographs.values(), key=len)
     download = Mock(wraps=members._read_url_range)
     monkeypatch.setattr(members, "_read_url_range", download)
 
     def upload(label: bytes) -> None:
         tar = write_tar(tmp_path / "a.tar", {"0.jpg": image, "0.cls": label})
-        fsspec.filesystem("memory").pipe_file(url, tar.read_bytes())
+        TaggedStore().pipe_file(url, tar.read_bytes())
 
     def read_sample() -> tuple:
         data = Shards(name="remote", shards=url)

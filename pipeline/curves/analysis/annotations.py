@@ -144,11 +144,11 @@ def _read_changed_samples(
     with ThreadPoolExecutor(READER_THREADS) as pool:
         for index, _ in data.select_samples():
             shard = data.name, index.shard
-            stamp = index.stamp and compute_fingerprint([index.stamp, reader_stamp])
+            stamp = compute_fingerprint([index.stamp, reader_stamp])
             keys = [
                 key
                 for key in unchecked.pop(shard, ())
-                if not stamp or stored.get((*shard, key), Annotation()).stamp != stamp
+                if stored.get((*shard, key), Annotation()).stamp != stamp
             ]
             positions = np.flatnonzero(
                 np.asarray(pc.is_in(index.keys, pa.array(keys, pa.string())))

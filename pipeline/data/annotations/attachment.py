@@ -80,7 +80,7 @@ class AttachedBoxes:
         if self.gives_labels:
             column = pa.array([classes[0] if classes else None for classes in labels], pa.int32())
             table = table.set_column(table.schema.get_field_index("label"), "label", column)
-        stamp = f"{index.stamp} {digest.hexdigest()}" if index.stamp else ""
+        stamp = f"{index.stamp} {digest.hexdigest()}"
         return replace(index, stamp=stamp, samples=table, get_members=get_members)
 
     def extend_description(self, description: SourceDescription) -> SourceDescription:

@@ -74,7 +74,7 @@ class ArchivedFolder:
         index = build_index_from_locations(
             shard=shard,
             url=listing.url,
-            stamp=listing.stamp and f"{listing.stamp}-{digest.hexdigest()}",
+            stamp=f"{listing.stamp}-{digest.hexdigest()}",
             keys=[entry.key for entry in entries],
             labels=np.array(labels, dtype=np.int64),
             extensions=[entry.extension for entry in entries],

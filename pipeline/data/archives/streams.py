@@ -12,6 +12,7 @@ from subprocess import PIPE, Popen, TimeoutExpired
 from typing import Any, NamedTuple
 
 from ...core.system.credentials import REDACTED, list_doubtful_words
+from ...core.system.file_stamps import get_file_stamp
 from ...core.system.pipe_permission import PIPE_PREFIX
 from ..archive_names import find_named_archives, is_pipe
 from ..byte_ranges import (
@@ -19,7 +20,6 @@ from ..byte_ranges import (
     HTTP_TIMEOUT_S,
     NotSeekableError,
     RangeFile,
-    get_file_stamp,
     open_range_reader,
     request_http_headers,
 )
@@ -35,7 +35,7 @@ class SourceVersion(NamedTuple):
     """What can be known about a source without reading it.
 
     Attributes:
-        stamp: A text that changes when the source changes. It is empty if there is no such text.
+        stamp: A text that changes when the source changes. Most commands have none.
         size: The size of the source in bytes, or None if it is unknown.
     """
 
@@ -62,9 +62,9 @@ def inspect_source(source: str) -> SourceVersion:
             length = headers.get("Content-Length", "")
             size = int(length) if length.isdecimal() else None
             markers = {name: headers.get(name) for name in ("ETag", "Last-Modified")}
-            return SourceVersion(get_file_stamp({"size": size, **markers}) or "", size)
+            return SourceVersion(get_file_stamp({"size": size, **markers}), size)
     with translate_storage_errors("dataset.shards", source), open_range_reader(source) as file:
-        return SourceVersion(file.stamp or "", file.size)
+        return SourceVersion(file.stamp, file.size)
 
 
 @contextmanager

@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 
 import fsspec
 
+from ...core.system.file_stamps import get_file_stamp
 from ...errors import UsageError
 from ..archive_names import is_archive
-from ..byte_ranges import get_file_stamp
 from ..decoding.dicom import VOLUME_ADVICE
 from ..description import LeftOutFile, SourceDescription, join_examples
 from ..file_types import IMAGE_EXTENSIONS, VOLUME_SUFFIXES, is_bare_dicom_file
@@ -141,7 +141,7 @@ def _list_matches(pattern: str, skipped: list[LeftOutFile]) -> dict[str, ImageFi
     for path, info in listing.items():
         if info.get("type") != "directory":
             url = fs.unstrip_protocol(path) if local_path is None else path
-            stat = (int(info.get("size") or 0), get_file_stamp(info) or "")
+            stat = (int(info.get("size") or 0), get_file_stamp(info))
             files[str(PurePosixPath(path).relative_to(base))] = ImageFile(url, stat)
     # A glob for images does not show the files that mark a run directory, so they are looked up.
     markers = [] if local_path is None else find_run_markers(base, files)

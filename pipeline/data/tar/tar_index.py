@@ -9,6 +9,7 @@ from typing import Any
 import fsspec
 import pyarrow as pa
 
+from ...core.system.file_stamps import is_lasting
 from ...core.system.files import write_atomically
 from ...errors import UsageError
 from ..byte_ranges import RangeReader, open_range_reader
@@ -45,8 +46,8 @@ def load_tar_index(url: str, shard: str, *, by_file: bool = False) -> ShardIndex
     return ShardIndex(
         shard=shard,
         url=url,
-        stamp=file.stamp or "",
-        tar_stamp=file.stamp or "",
+        stamp=file.stamp,
+        tar_stamp=file.stamp,
         samples=samples,
         extensions=tuple(metadata["extensions"]),
         skipped_files_warning=metadata.get("left_out", ""),
@@ -55,8 +56,7 @@ def load_tar_index(url: str, shard: str, *, by_file: bool = False) -> ShardIndex
 
 def _load_index_content(url: str, file: RangeReader, by_file: bool) -> IndexContent:
     """Try the cache, then the index file beside the tar, then a scan, and cache the result."""
-    # Without a stamp, a changed tar could not be distinguished from the tar that was cached.
-    cache_path = _get_cache_path(url, file.stamp, by_file) if file.stamp else None
+    cache_path = _get_cache_path(url, file.stamp, by_file) if is_lasting(file.stamp) else None
     if cache_path is not None:
         with suppress(OSError):
             if cached := deserialize_index(cache_path.read_bytes()):

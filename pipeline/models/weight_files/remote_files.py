@@ -13,6 +13,7 @@ from typing import Any
 from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import end_sentence, format_one_line
+from ...core.system.file_stamps import get_file_stamp, is_lasting
 from ...core.system.retry import call_with_retries
 from ...data.cache_files import get_cache_directory
 from ...errors import UsageError
@@ -22,11 +23,6 @@ COMPANION_SUFFIXES = (".json", ".yaml", ".txt")
 """Small files of these types beside a checkpoint may record its classes and its preprocessing."""
 MAX_COMPANION_BYTES = 1 << 22
 MAX_CACHED_CHECKPOINTS = 8
-VERSION_KEYS = (
-    *("ETag", "etag", "generation", "created", "mtime", "LastModified", "last_modified"),
-    *("blob_id", "xet_hash"),  # The Hugging Face hub lists these.
-)
-"""The entries of a listing that change with a file. The size is not enough: training keeps it."""
 
 _Files = Mapping[str, Mapping[str, Any]]
 
@@ -89,22 +85,22 @@ def _list_companions(storage: Storage, name: str, entries: _Files) -> list[str]:
     ]
 
 
-def _read_version(storage: Storage, name: str, entry: Mapping[str, Any]) -> list[Any]:
+def _read_version(storage: Storage, name: str, entry: Mapping[str, Any]) -> str:
     """Return what changes with a file. If its listing tells nothing, the file is hashed."""
-    if any(versions := [entry.get(key) for key in VERSION_KEYS]):
-        return [entry.get("size"), *versions]
+    if is_lasting(stamp := get_file_stamp(entry)):
+        return stamp
 
     def hash_file() -> str:
         file: Any = storage.fs.open(storage.path(name), "rb")
         with file:
             return hashlib.file_digest(file, "sha256").hexdigest()
 
-    return [call_with_retries(hash_file)]
+    return call_with_retries(hash_file)
 
 
 def _download(storage: Storage, names: Sequence[str], entries: _Files) -> Path:
     """Return a folder with the files. It is named by their versions, and is never half written."""
-    versions = [[name, *_read_version(storage, name, entries[name])] for name in sorted(names)]
+    versions = [[name, _read_version(storage, name, entries[name])] for name in sorted(names)]
     digest = hashlib.sha256(repr([storage.out, versions]).encode()).hexdigest()[:24]
     cache = get_cache_directory("checkpoints")
     if not (copy := cache / digest).is_dir():

@@ -21,10 +21,10 @@ import fsspec
 
 from ...core.components import compute_fingerprint
 from ...core.storage import Storage
+from ...core.system.file_stamps import get_file_stamp, is_lasting
 from ...core.system.training_files import read_options_beside
 from ...data import build_dataset
 from ...data.archive_names import is_archive
-from ...data.byte_ranges import get_file_stamp
 from ...data.file_types import is_junk
 from ...data.locations import to_local_path
 from ...data.patterns import expand_braces, expand_glob
@@ -98,7 +98,7 @@ def _is_read_in_place(cell: Mapping[str, Any], backend: Backend) -> bool:
 def _stamp_dataset(dataset: Mapping[str, Any]) -> list[str] | None:
     """Stamp images by their index, which also covers the files that a list or a folder leads to."""
     stamps = [index.stamp for index, _ in build_dataset({"dataset": dataset}).select_samples()]
-    return stamps if all(stamps) else None
+    return stamps if all(map(is_lasting, stamps)) else None
 
 
 def _stamp_files(pattern: str, outputs: Sequence[str]) -> str | None:
@@ -109,19 +109,19 @@ def _stamp_files(pattern: str, outputs: Sequence[str]) -> str | None:
         is_checkpoint = pattern.endswith(CHECKPOINT_SUFFIXES)
         return f"{content} {read_options_beside(Path(pattern))}" if is_checkpoint else content
     excluded = {to_local_path(path) or path.partition("://")[2].rstrip("/") for path in outputs}
-    stamps: dict[str, str | None] = {}
+    stamps: dict[str, str] = {}
     for url in (url for part in expand_braces(pattern) for url in expand_glob(part)):
         fs, path = fsspec.core.url_to_fs(url, use_listings_cache=False)
         class_names = posixpath.join(posixpath.dirname(path), "classnames.txt")
         if not stamps and is_archive(path) and fs.exists(class_names):
             stamps[class_names] = get_file_stamp(fs.info(class_names))
         stamps.update(_iter_stamps(fs, fs.info(path), excluded))
-    return compute_fingerprint(stamps) if all(stamps.values()) else None
+    return compute_fingerprint(stamps) if all(map(is_lasting, stamps.values())) else None
 
 
 def _iter_stamps(
     fs: fsspec.AbstractFileSystem, entry: Mapping[str, Any], excluded: set[str]
-) -> Iterator[tuple[str, str | None]]:
+) -> Iterator[tuple[str, str]]:
     """Yield the name and stamp of each file below an entry of a listing, and follow links."""
     if entry.get("islink"):
         entry = fs.info(os.path.realpath(entry["name"]))

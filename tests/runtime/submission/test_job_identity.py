@@ -10,7 +10,6 @@ from importlib.machinery import PathFinder
 from pathlib import Path
 from unittest.mock import Mock
 
-import fsspec
 import pytest
 import yaml
 from PIL import Image
@@ -21,6 +20,7 @@ from pixel_quorum.runtime.submission import Job, State, lifecycle
 from pixel_quorum.runtime.submission.job_inputs import inspect_inputs
 from tests.support.commands import run_job_inline
 from tests.support.submissions import build_preset_backend
+from tests.support.tagged_store import TaggedStore
 
 FILES = {
     "own_nets.py": "def build():\n    from own_layers import blocks\n",
@@ -110,11 +110,11 @@ def test_a_checkpoint_counts_by_its_content():
 
 
 def test_a_store_is_inspected_only_if_the_job_shares_our_credentials(tmp_path):
-    url = f"memory://{tmp_path.name}/x.tar"
+    url = f"tagged://{tmp_path.name}/x.tar"
     command = ["run", url, "out=/data/run"]
-    fsspec.filesystem("memory").pipe(url, b"1")
+    TaggedStore().pipe(url, b"1")
     before = inspect(command)
-    fsspec.filesystem("memory").pipe(url, b"22")
+    TaggedStore().pipe(url, b"22")
     assert inspect(command).inputs != before.inputs and not before.has_unknown_inputs
     assert inspect(command, "slurm", "submit.setup=['export AWS_PROFILE=lab']").has_unknown_inputs
     old, new = (inspect(command, "kuberay", f"submit.image=image:{tag}") for tag in (1, 2))

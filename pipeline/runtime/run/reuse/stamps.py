@@ -112,14 +112,9 @@ class ShardStamps:
         self.save()
 
     def has_changed(self, index: ShardIndex) -> bool:
-        """Check whether a shard's file or its decoding has changed since its stamp was recorded.
-
-        Returns:
-            True if it differs. False if it is equal, if the shard is new, or if the store provides
-            no stamps.
-        """
-        recorded = self._stamps.get(index.shard, "")
-        return "" not in (recorded, index.stamp) and not is_same_stamp(recorded, index.stamp)
+        """Check whether a shard's file or its decoding has changed since its stamp was recorded."""
+        recorded = self._stamps.get(index.shard)
+        return recorded is not None and not is_same_stamp(recorded, index.stamp)
 
     def differs_from(self, other: ShardStamps) -> bool:
         """Check whether two kinds of rows were last compared with different versions of a shard."""

@@ -11,6 +11,7 @@ from typing import Any
 import ray
 from ray.exceptions import OutOfMemoryError, RayError, RayTaskError
 
+from ....core.system.file_stamps import COMMAND_ID_VARIABLE, get_command_id
 from ....core.system.reference_location import REFERENCE_VARIABLE
 from ....core.system.variable_references import list_referenced_variables
 from ....data.decoding.dicom_columns import SALT_VARIABLE, read_salt
@@ -57,7 +58,7 @@ class ActorPool(WorkerPool):
         # The workers of a joined cluster have another environment, and another home directory.
         names = (REFERENCE_VARIABLE, *list_referenced_variables())
         variables = {name: os.environ[name] for name in names if name in os.environ}
-        variables[SALT_VARIABLE] = read_salt()
+        variables |= {SALT_VARIABLE: read_salt(), COMMAND_ID_VARIABLE: get_command_id()}
         actor_class = ray.remote(Worker).options(
             max_restarts=0, max_task_retries=0, max_concurrency=8, **options
         )
