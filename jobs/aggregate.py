@@ -63,7 +63,8 @@ def main(settings: dict[str, Any]) -> None:
 
 def _join_sources(settings: dict[str, Any]) -> bool:
     """Copy the rows of `join` into `out`, and return whether all sources have finished."""
-    from pixel_quorum.core.storage.scope import list_join_gaps, open_rows
+    from pixel_quorum.core.storage.gaps import list_gaps
+    from pixel_quorum.core.storage.scope import open_rows
     from pixel_quorum.curves.joining import join_runs
     from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.inference.engine.memory import release_freed_memory
@@ -73,7 +74,7 @@ def _join_sources(settings: dict[str, Any]) -> bool:
     check_tracker_available(settings)
     result = join_runs(config.out, config.join, config.plugins, wait_s=config.lock.wait_s)
     # The table is printed long before the report's notes.
-    gaps = list_join_gaps(open_rows(config.out, CURVES, config.rows))
+    gaps = list_gaps(open_rows(config.out, CURVES, config.rows))
     print(result.format_summary(), *(f"warning: {gap}" for gap in gaps), "", sep="\n", flush=True)
     release_freed_memory()
     return not result.is_unfinished

@@ -29,8 +29,6 @@ from pixel_quorum.runtime.config.history import list_optional_methods
 from pixel_quorum.runtime.config.job_schemas import RunConfig
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from pixel_quorum.curves.work import CurvesWork
 
 
@@ -72,8 +70,8 @@ def main(settings: dict[str, Any]) -> None:
             evaluation, work = check_main_job(settings, session, list_optional_methods())
             settings = {**settings, "methods": evaluation["methods"]}
             print(state_work(evaluation, work).format_text(), end="\n\n", flush=True)
-            for subwork in cast("Sequence[CurvesWork]", work.subworks):
-                gaps |= dict.fromkeys(subwork.metric_list.describe_gaps())
+            for scoring in cast("CurvesWork", work).scorings:
+                gaps |= dict.fromkeys(scoring.metric_list.describe_gaps())
             if model.is_mixed:  # The format depends on the device, and `work` is on the CPU.
                 measured = check_precision(build_work("curves", evaluation, model=model))
         except UsageError as error:  # The model and the images can be checked all the same.

@@ -39,7 +39,7 @@ def main(settings: dict[str, Any]) -> None:
     """Time a few images on this machine, and print the estimated cost of each method."""
     from pixel_quorum.core.system.devices import choose_device
     from pixel_quorum.curves.build import build
-    from pixel_quorum.curves.costs import estimate_joint_costs
+    from pixel_quorum.curves.costs import estimate_costs
     from pixel_quorum.curves.run import prepare_run
     from pixel_quorum.data.summary import summarize_dataset
     from pixel_quorum.studies.base.work import load_configured_model
@@ -48,13 +48,12 @@ def main(settings: dict[str, Any]) -> None:
     evaluation = prepare_run(settings)
     device = choose_device()
     _print_progress("Loading the model")
-    works = build(evaluation, model=load_configured_model(settings, device)).subworks
-    work = works[0]
+    work = build(evaluation, model=load_configured_model(settings, device))
     _print_progress("Indexing the dataset")
     print(summarize_dataset(work.data), flush=True)
     refs = list(work.data.index())
-    costs = estimate_joint_costs(
-        works,
+    costs = estimate_costs(
+        work,
         refs,
         timed_images=config.timed_images,
         seconds=TIMING_BUDGET_S,
@@ -66,7 +65,7 @@ def main(settings: dict[str, Any]) -> None:
     _print_cost_table(costs)
     _print_disk_space(costs, len(refs))
     _print_caveats(costs)
-    for line in work.metric_list.describe_gaps():
+    for line in work.scorings[0].metric_list.describe_gaps():
         print(line)
 
 
@@ -99,10 +98,10 @@ def _print_disk_space(costs: Sequence[MethodCost], n_images: int) -> None:
 def _print_caveats(costs: Sequence[MethodCost]) -> None:
     """Print a line for each method that ran out of time or that failed on an image."""
     for cost in costs:
-        if cost.is_upper_bound:
+        if cost.is_extrapolated:
             print(
-                f"{cost.method} is too slow to time completely, so its estimate uses its maximum "
-                "number of forward passes."
+                f"{cost.method} is too slow to time completely, so its time is extrapolated from "
+                "its first passes."
             )
         if cost.failures:
             n_failed = sum(cost.failures.values())

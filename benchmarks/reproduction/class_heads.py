@@ -17,7 +17,7 @@ from torch import Tensor, nn
 from benchmarks.reproduction.images import SEED, shuffle_samples
 from pixel_quorum.core.components import build_component
 from pixel_quorum.core.system.files import write_atomically
-from pixel_quorum.curves.build import build_curves_work
+from pixel_quorum.curves.build import build
 from pixel_quorum.curves.work import CurvesWork
 from pixel_quorum.errors import UsageError
 from pixel_quorum.jobs import run as main_job
@@ -67,7 +67,7 @@ def write_checkpoint(
     data_overrides = [item for item in overrides if item.lstrip("+").startswith("dataset")]
     arguments = ["dataset=imagenet", "methods=[random_0]", *backbone, *data_overrides]
     settings = main_job.main.settings(arguments)
-    features = _encode_last_images(build_curves_work(settings), choose_classes(n_classes))
+    features = _encode_last_images(build(settings), choose_classes(n_classes))
     network: Any = build_component(settings["model"]).load_network()
     fit_head(network.get_classifier(), features)
     path.parent.mkdir(parents=True, exist_ok=True)

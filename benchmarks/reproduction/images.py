@@ -8,7 +8,7 @@ from itertools import islice
 import torch
 
 from benchmarks.reproduction.definitions import ImageList, Prediction
-from pixel_quorum.curves.build import build_curves_work
+from pixel_quorum.curves.build import build
 from pixel_quorum.curves.work import CurvesWork
 from pixel_quorum.data import SampleRef
 from pixel_quorum.jobs import run as main_job
@@ -32,7 +32,7 @@ def choose_images(image_list: ImageList, n: int, overrides: Sequence[str]) -> li
     """
     relevant = [item for item in overrides if item.lstrip("+").startswith(("dataset", "model"))]
     arguments = ["dataset=imagenet", "methods=[random_0]", *image_list.model, *relevant]
-    work = build_curves_work(main_job.main.settings(arguments))
+    work = build(main_job.main.settings(arguments))
     predictions = _predict(work, shuffle_samples(work.data.index()))
     qualifying = (image for image, prediction in predictions if image_list.accepts(prediction))
     return list(islice(qualifying, n))

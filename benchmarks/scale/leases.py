@@ -22,11 +22,13 @@ import pyarrow as pa
 import ray
 
 from pixel_quorum.core.counters import Counters
-from pixel_quorum.core.storage import CommittedIndex
+from pixel_quorum.core.storage import CommittedIndex, RunDir
+from pixel_quorum.core.storage.balance import subtract_stored_rows
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.data.shard_index import ShardIndex
 from pixel_quorum.runtime.run import schedule
 from pixel_quorum.runtime.run.driver import Driver
+from pixel_quorum.runtime.run.request import Request
 from pixel_quorum.runtime.run.reuse.worklist import Worklist
 from pixel_quorum.runtime.run.schedule import ActorReport
 from pixel_quorum.runtime.run.settings import ClusterSettings
@@ -34,6 +36,7 @@ from pixel_quorum.runtime.run.stopping import StopSignal
 from pixel_quorum.runtime.run.workers import actors
 from pixel_quorum.runtime.run.workers.cluster import connect_to_ray
 from pixel_quorum.runtime.run.workers.placement import plan_actor_layout
+from pixel_quorum.studies.base.result import Result
 
 IMAGES_PER_SHARD = 1000
 
@@ -90,19 +93,13 @@ def generate_shard_indexes(n_images: int) -> Iterator[tuple[ShardIndex, np.ndarr
 
 def build_worklist(n_images: int) -> Worklist:
     """Build the worklist of a new run that needs eight rows for each image."""
-    expected_rows = [("moxi", "insertion"), ("moxi", "deletion")] * 4
-    work: Any = SimpleNamespace(
-        kind=CURVES,
-        expected_rows=expected_rows,
-        estimate_forwards=lambda *_: 1,
-        fingerprints={"moxi": "f"},
-        order_fingerprints={},
-    )
-    worklist = Worklist(
-        work, CommittedIndex(len(expected_rows), {}), generate_shard_indexes(n_images)
-    )
-    worklist.scan()
-    return worklist
+    variants = ("insertion", "deletion")
+    results = [Result(key=x, method=x, fingerprint=x, variants=variants) for x in "abcd"]
+    request = Request(results=tuple(results), images=list(generate_shard_indexes(n_images)))
+    committed = CommittedIndex(len(request.rows), {})
+    balance = subtract_stored_rows(RunDir("", CURVES), request.requested, committed)
+    work = SimpleNamespace(kind=CURVES, estimate_forwards=lambda *_: 1)
+    return Worklist.from_balance(request, balance, work).shuffle(0)
 
 
 def measure_driver(n_images: int, cluster: ClusterSettings) -> str:

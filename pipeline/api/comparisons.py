@@ -18,7 +18,7 @@ from ..core.components.user_code import store_function
 from ..core.components.user_code.snapshot import is_method_object
 from ..core.storage import RunDir, Storage, open_rows
 from ..core.storage.frozen import FrozenRows
-from ..core.storage.scope import list_join_gaps
+from ..core.storage.gaps import list_gaps
 from ..core.storage.selections import check_one_split, describe_pooled_selections
 from ..curves.analysis.aggregate import CurvesAggregate, aggregate_curves
 from ..curves.joining import join_runs
@@ -260,7 +260,7 @@ def _summarize_directory(out: str, rows: str, options: AggregationOptions) -> Me
             "compare_methods first."
         )
     check_one_split(run)
-    for warning in (*list_join_gaps(run), *describe_pooled_selections(run)):
+    for warning in (*list_gaps(run), *describe_pooled_selections(run)):
         warn_caller(warning)
     options = replace(options, cells=load_cell_records(run))
     return MethodComparison(aggregate_curves(run, options), options)

@@ -1,12 +1,11 @@
 """Print the plan of an audit, and write and print its reports."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from ..core.storage import RowScope, Storage
 from ..core.system.counts import format_subject
-from ..runtime.run.preview import PARTIAL_REPORT_PREFIX
+from ..runtime.completion import PARTIAL_REPORT_PREFIX
 from ..runtime.run.reuse.worklist import Worklist
 from ..studies.base import StudySummary
 
@@ -14,22 +13,15 @@ if TYPE_CHECKING:
     from .verdict.results import Verdict
 
 
-@dataclass
-class EvidenceAnnouncer:
-    """Prints the plan of the search for evidence. It is the session's `on_worklist` callback."""
-
-    has_announced: bool = False
-
-    def __call__(self, worklist: Worklist) -> None:
-        """On the first call, print what is searched, and how many images are already done."""
-        if self.has_announced:
-            return
-        self.has_announced = True
-        work: Any = worklist.work
-        plan = f"Searching {work.n_players} patches per image for a sufficient subset."
-        if n_done := worklist.counts.images - worklist.counts.missing_images:
-            plan += f" {format_subject(n_done, 'images', 'are')} already done."
-        print(f"{plan} Ctrl-C stops the audit and reports the finished images.", flush=True)
+def announce_evidence(worklist: Worklist) -> None:
+    """Print what is searched and how many images are already done, unless all are."""
+    if not worklist.images:
+        return
+    work: Any = worklist.work
+    plan = f"Searching {work.n_players} patches per image for a sufficient subset."
+    if n_done := worklist.request.n_images - len(worklist.images):
+        plan += f" {format_subject(n_done, 'images', 'are')} already done."
+    print(f"{plan} Ctrl-C stops the audit and reports the finished images.", flush=True)
 
 
 def write_report(

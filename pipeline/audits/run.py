@@ -3,13 +3,14 @@
 Whatever needs PyTorch is imported late, so that Ray can start meanwhile.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from ..core.components.options import read_options
-from ..core.storage import RowScope, RunDir
+from ..core.storage import RowScope
 from ..core.system.counts import format_count
 from ..core.system.logged_warnings import collect_warnings
 from ..data import build_dataset
@@ -22,7 +23,6 @@ from ..runtime.completion import print_failed_rows
 from ..runtime.config.composition import compose_dataset
 from ..runtime.config.history import get_single_command, record_command
 from ..runtime.run.outcome import Outcome
-from ..runtime.run.preview import Preview, select_preview
 from ..runtime.run.session import RunSession
 from ..runtime.run.stopping import listen_for_stop
 from ..runtime.verification.default_directory import check_run_directory
@@ -66,8 +66,7 @@ def audit_model(
                 "audit",
                 stop,
                 record=lambda known, _: record_command(known, is_repeat=True),
-                on_worklist=reporting.EvidenceAnnouncer(),
-                on_scope=lambda scope: audit.scopes.update(audit=scope),
+                announces_work=True,
             ) as session,
         ):
             work, warnings = audit.check_model(session)
@@ -187,14 +186,21 @@ class _Audit:
         requested = self.settings | self._requested_fills
         settings = choose_fill(session, requested, work, n_images, partial(print, flush=True))
         limit, preview = settings["evidence"]["images"], None
-        is_first_report = self._verdict is None and not RunDir(settings["out"], AUDIT).list_parts()
         if limit and (limit < n_images or not is_counted):
             settings = _limit_evidence(session, settings, self._verdict)
-        elif is_first_report and (few := select_preview(settings, n_images, is_counted=is_counted)):
-            preview = Preview(few, n_images, self.report_so_far)
-            session.study.images = n_images
-        outcome = _compute_evidence(session, settings, preview, self._verdict)
-        self.scopes["audit"] = outcome.scope
+        elif self._verdict is None:
+            preview = self.report_so_far
+        with _track_evidence(settings, self._verdict) as log_outcome:
+            run = session.open_run(settings)
+            self.scopes["audit"] = run.request.scope
+            worklist = session.find_missing(run)
+            reporting.announce_evidence(worklist)
+            outcome = session.compute(run, worklist, preview).raise_early_end()
+            if outcome.computed_images:
+                print(outcome.format_summary())
+            log_outcome(outcome)
+        if outcome.failure is None:
+            print_failed_rows(outcome)
         return outcome
 
     def report_so_far(self) -> None:
@@ -313,13 +319,10 @@ def _limit_evidence(
     return select_images(settings, images)
 
 
-def _compute_evidence(
-    session: RunSession,
-    settings: dict[str, Any],
-    preview: Preview | None,
-    verdict: StudySummary | None,
-) -> Outcome:
-    """Compute the missing evidence, and log it to the tracker in a run that has the verdict."""
+def _track_evidence(
+    settings: dict[str, Any], verdict: StudySummary | None
+) -> AbstractContextManager[Callable[[Outcome], None]]:
+    """Log the search for evidence to the tracker, in a run that has the verdict."""
     known_values = None
     if verdict:
         is_private = settings["tracking"].get("private")
@@ -327,14 +330,7 @@ def _compute_evidence(
             **(verdict.anonymous_numbers if is_private else verdict.numbers),
             **verdict.texts,
         }
-    with tracking.track_evaluation(settings, known_values) as log_outcome:
-        outcome = session.complete_after_preview(settings, preview)
-        if outcome.computed_images:
-            print(outcome.format_summary())
-        log_outcome(outcome)
-    if outcome.failure is None:
-        print_failed_rows(outcome)
-    return outcome
+    return tracking.track_evaluation(settings, known_values)
 
 
 def get_exit_status(settings: Mapping[str, Any], verdict: Verdict | None) -> int:

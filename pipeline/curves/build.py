@@ -5,7 +5,7 @@ order: the model, the data, the players, the masking and the method. The row fin
 metric and the evaluation masking. A run with a new metric can therefore reuse stored orders.
 """
 
-from collections.abc import Callable, Collection, Container, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 from itertools import islice, product
@@ -15,7 +15,7 @@ from ..attribution.methods.function import place_method
 from ..attribution.metrics import Metric
 from ..attribution.metrics.estimated import apply_curve_points
 from ..attribution.metrics.protocol import MetricTraits
-from ..attribution.metrics.regions import Regions
+from ..attribution.metrics.traits import explain_inapplicable
 from ..core.components import (
     build_component,
     compute_fingerprint,
@@ -25,6 +25,7 @@ from ..core.components import (
 from ..core.components.options import Settings
 from ..errors import UsageError
 from ..inference.answers import check_answer_fits_model
+from ..inference.masking import Masking
 from ..models import Model
 from ..studies.base.work import build_methods, load_configured_model, open_dataset_for_model
 from ..studies.base.work.candidates import Candidates
@@ -34,93 +35,32 @@ from ..studies.base.work.corrections import (
     describe_for_model,
 )
 from ..studies.base.work.draws import list_draws, name_draws
-from .evaluation import Evaluation, Scoring
-from .joint_work import JointWork
+from .evaluation import Evaluation
 from .other_images import check_can_explain_other_images
+from .scoring import MetricList, ScoredMethod, Scoring
 from .stored_orders import OrderSource, find_order_source
 from .transfer import (
     TransferWork,
     build_placeholder_methods,
     check_players_transferable,
 )
-from .work import CurvesWork, MetricList
+from .work import CurvesWork
 
 NON_MODEL_IDENTITY_KEYS = ("dataset", "target", "answer")
 """The keys of the shared identity that do not describe the model."""
-SubworkBuilder = Callable[[Metric, Settings, Container[str]], CurvesWork]
-"""Builds a work from a metric, the settings of its masking, and the methods to leave out."""
 
 
-def build(
-    settings: Settings, device: str = "cpu", model: Model | None = None
-) -> CurvesWork | JointWork:
-    """Build the work of a run, with a subwork for each of its scorings. The registry calls this.
-
-    `device` is used only if no loaded `model` is given.
-    """
+def build(settings: Settings, device: str = "cpu", model: Model | None = None) -> CurvesWork:
+    """Build the evaluator of a run. `device` is used only if no loaded `model` is given."""
     evaluation = Evaluation.read(settings)
-    metrics = evaluation.build_metrics()
-    for name, node in evaluation.curve_maskings.items():  # An error then names the entry.
-        build_component(node, f"curve_maskings.{name}", evaluation.plugins)
-    _check_evaluation(evaluation, metrics)
-    masked = [x for x, metric in metrics.items() if MetricTraits(metric).uses_curve_masking]
-    scorings = list(evaluation.iter_scorings(masked))
-    build_subwork = _prepare_subworks(
-        settings, evaluation, model or load_configured_model(settings, device), metrics.values()
-    )
-    explaining = build_subwork(Regions(), evaluation.curve_masking, ())
-    inapplicable = {name: explaining.find_inapplicable_methods(x) for name, x in metrics.items()}
-    subworks: dict[frozenset[str], CurvesWork] = {}  # A masking may be spelled in two ways.
-    for scoring in scorings:
-        subwork = build_subwork(
-            metrics[scoring.metric], scoring.curve_masking, inapplicable[scoring.metric]
-        )
-        if subwork.methods:
-            subwork = _add_spelling(subwork, evaluation, scoring, scorings, inapplicable)
-            subworks.setdefault(frozenset(subwork.fingerprints.values()), subwork)
-    if not subworks:
-        reasons = [next(iter(by_method.values())) for by_method in inapplicable.values()]
-        raise UsageError(f"metrics: No metric applies to any of the methods. {' '.join(reasons)}")
-    first, *others = subworks.values()
-    return JointWork.join(explaining, [first, *others]) if others else first
-
-
-def build_curves_work(
-    settings: Settings, device: str = "cpu", model: Model | None = None
-) -> CurvesWork:
-    """Build the work of a run's first metric. With the setting `orders`, it is a `TransferWork`."""
-    return build(settings, device, model).subworks[0]
-
-
-def _add_spelling(
-    subwork: CurvesWork,
-    evaluation: Evaluation,
-    scoring: Scoring,
-    scorings: Sequence[Scoring],
-    inapplicable: Mapping[str, Mapping[str, str]],
-) -> CurvesWork:
-    """Give a subwork the names and settings that its rows record, which affect no value."""
-    own_settings: dict[str, object] = {
-        "metrics": {scoring.metric: evaluation.metrics[scoring.metric]},
-        "curve_masking": scoring.curve_masking,
-        "methods": {name: evaluation.methods[name] for name in subwork.methods},
-    }
-    if evaluation.curve_points and not subwork.whole_fingerprints:
-        own_settings["curve_points"] = None  # It does not apply to this metric.
-    gaps = {
-        other.metric: inapplicable[other.metric]
-        for other in scorings
-        if other.curve_masking == scoring.curve_masking
-    }
-    metric_list = MetricList(scoring.metric, list(gaps), gaps)
-    return replace(subwork, own_settings=own_settings, metric_list=metric_list)
-
-
-def _prepare_subworks(
-    settings: Settings, evaluation: Evaluation, model: Model, metrics: Collection[Metric]
-) -> SubworkBuilder:
-    """Build the components that all subworks share, and identify the orders."""
     plugins = evaluation.plugins
+    metrics = evaluation.build_metrics()
+    further_maskings = [
+        build_component(node, f"curve_maskings.{name}", plugins)
+        for name, node in evaluation.curve_maskings.items()
+    ]
+    _check_evaluation(evaluation, metrics)
+    model = model or load_configured_model(settings, device)
     answer = build_component(evaluation.answer, "answer", plugins) if evaluation.answer else None
     check_answer_fits_model(answer, model)
     data, classes, identity = open_dataset_for_model(settings, model)
@@ -129,14 +69,11 @@ def _prepare_subworks(
 
     players = build_component(evaluation.players, "players", plugins)
     masking = build_component(evaluation.masking or {}, "masking", plugins)
-    build_curve_masking = partial(build_component, name="curve_masking", allowed=plugins)
-    curve_maskings = map(
-        build_curve_masking, [evaluation.curve_masking, *evaluation.curve_maskings.values()]
-    )
-    for metric in metrics:
+    curve_masking = build_component(evaluation.curve_masking, "curve_masking", plugins)
+    for metric in metrics.values():
         check_can_explain_other_images(metric, players, answer)
-    has_draws = any(list_draws(masking, *scoring) for scoring in product(curve_maskings, metrics))
-    candidates = Candidates(model, data, classes) if has_draws else None
+    pairs = product([curve_masking, *further_maskings], metrics.values())
+    has_draws = any(list_draws(masking, *pair) for pair in pairs)
     methods: Mapping[str, Method] = {
         name: place_method(method, model.device) for name, method in build_methods(settings).items()
     }
@@ -145,62 +82,138 @@ def _prepare_subworks(
     names = {"model": model.name, "weights": model.weights_hash[:8]}
     names |= {role: get_component_name(component) for role, component in search_components.items()}
 
-    scoring_model = {}
     if source := find_order_source(evaluation):
         check_players_transferable(players, model, source.preprocessing, source.run)
         _check_orders_are_from_other_model(order_fingerprints, source)
         order_fingerprints = source.fingerprints
-        # The stored orders identify their own model, so the scoring model must be added.
-        scoring_model["on"] = {
-            key: value for key, value in identity.items() if key not in NON_MODEL_IDENTITY_KEYS
-        }
         names |= {"order_model": source.model, "order_weights": source.weights}
-        methods = build_placeholder_methods(methods)
+        methods, masking = build_placeholder_methods(methods), curve_masking
     else:
         names["ranking_precision"] = evaluation.engine.precision
     _check_all_differ("methods", order_fingerprints)
 
-    def build_subwork(metric: Metric, node: Settings, left_out: Container[str]) -> CurvesWork:
-        curve_masking = build_curve_masking(node)
-        shared = scoring_model | {"curve_masking": describe_component(curve_masking)}
-        shared |= describe_colours([curve_masking, metric], model)
-        draws = list_draws(None if source else masking, curve_masking, metric)
+    without_results = (TransferWork if source else CurvesWork)(
+        data=data,
+        model=model,
+        players=players,
+        masking=masking,
+        methods=methods,
+        results={},
+        names=names,
+        fingerprints={},
+        order_fingerprints=order_fingerprints,
+        target=identity["target"],
+        classes=classes,
+        answer=answer,
+        candidates=Candidates(model, data, classes) if has_draws else None,
+        source_run=source.run if source else "",
+    )
+    return _add_results(without_results, evaluation, metrics, identity)
 
-        def identify_rows(metric: Metric, name: str) -> str:
-            own = shared | {"judge": describe_component(metric)}
-            own |= describe_corrections(metric, methods[name], model)
-            return compute_fingerprint(own | {"order": order_fingerprints[name]})
 
-        own_methods = {name: method for name, method in methods.items() if name not in left_out}
-        estimated = apply_curve_points(metric, evaluation.curve_points)
-        fingerprints = {name: identify_rows(estimated, name) for name in own_methods}
-        whole_fingerprints = None
-        if estimated is not metric:
-            whole_fingerprints = {
-                fingerprints[name]: identify_rows(metric, name) for name in own_methods
-            }
-        scoring_components = {"curve_masking": curve_masking, "judge": estimated}
-        return (TransferWork if source else CurvesWork)(
-            data=data,
-            model=model,
-            players=players,
-            masking=curve_masking if source else masking,
-            curve_masking=curve_masking,
-            metric=estimated,
-            methods=own_methods,
-            names=names | {role: get_component_name(x) for role, x in scoring_components.items()},
-            fingerprints=fingerprints,
-            whole_fingerprints=whole_fingerprints,
-            order_fingerprints={name: order_fingerprints[name] for name in own_methods},
-            target=identity["target"],
-            classes=classes,
-            answer=answer,
-            draws=name_draws(draws, identity),
-            candidates=candidates,
-            source_run=source.run if source else "",
+def _add_results(
+    work: CurvesWork, evaluation: Evaluation, metrics: Mapping[str, Metric], identity: Settings
+) -> CurvesWork:
+    """Give a work a result for each method under each metric and masking that applies to it.
+
+    The first result of a method has the method's name as its key.
+    """
+    inapplicable = {name: _find_inapplicable(work, metric) for name, metric in metrics.items()}
+    masked = [name for name, metric in metrics.items() if MetricTraits(metric).uses_curve_masking]
+    choices = list(evaluation.iter_scorings(masked))
+    results, fingerprints = {}, {}
+    for number, (metric_name, node) in enumerate(choices):
+        gaps = {name: inapplicable[name] for name, other in choices if other == node}
+        metric_list = MetricList(metric_name, list(gaps), gaps)
+        scoring = _build_scoring(
+            work, evaluation, metrics[metric_name], node, metric_list, identity
         )
+        for name in scoring.methods:
+            fingerprint = _identify_rows(
+                work, scoring.metric, scoring.curve_masking, name, identity
+            )
+            if fingerprint not in fingerprints.values():  # A masking may be spelled in two ways.
+                key = f"{name}#{number}" if name in results else name
+                results[key], fingerprints[key] = ScoredMethod(name, scoring), fingerprint
+    if not results:
+        reasons = [next(iter(by_method.values())) for by_method in inapplicable.values()]
+        raise UsageError(f"metrics: No metric applies to any of the methods. {' '.join(reasons)}")
+    return replace(
+        work,
+        results=results,
+        fingerprints=fingerprints,
+        order_fingerprints={key: work.order_fingerprints[x.method] for key, x in results.items()},
+        draws={name: draw for x in results.values() for name, draw in x.scoring.draws.items()},
+    )
 
-    return build_subwork
+
+def _find_inapplicable(work: CurvesWork, metric: Metric) -> dict[str, str]:
+    """Return the reason for each method that a metric cannot score."""
+    reasons = {
+        name: explain_inapplicable(metric, name, method, work.n_players, work.model.input_hw)
+        for name, method in work.methods.items()
+    }
+    return {name: reason for name, reason in reasons.items() if reason}
+
+
+def _build_scoring(
+    work: CurvesWork,
+    evaluation: Evaluation,
+    metric: Metric,
+    masking_settings: Settings,
+    metric_list: MetricList,
+    identity: Settings,
+) -> Scoring:
+    """Build a metric's scoring under one masking, with the settings that its rows record."""
+    curve_masking = build_component(masking_settings, "curve_masking", evaluation.plugins)
+    left_out = metric_list.inapplicable[metric_list.name]
+    methods = {name: method for name, method in work.methods.items() if name not in left_out}
+    estimated = apply_curve_points(metric, evaluation.curve_points)
+    identify = partial(_identify_rows, work, curve_masking=curve_masking, identity=identity)
+    whole_fingerprints = {
+        identify(estimated, method_name=name): identify(metric, method_name=name)
+        for name in (methods if estimated is not metric else ())
+    }
+    own_settings: dict[str, object] = {
+        "metrics": {metric_list.name: evaluation.metrics[metric_list.name]},
+        "curve_masking": masking_settings,
+        "methods": {name: evaluation.methods[name] for name in methods},
+    }
+    if evaluation.curve_points and not whole_fingerprints:
+        own_settings["curve_points"] = None  # It does not apply to this metric.
+    search_masking = None if work.source_run else work.masking
+    return Scoring(
+        model=work.model,
+        players=work.players,
+        masking=search_masking or curve_masking,
+        curve_masking=curve_masking,
+        metric=estimated,
+        methods=methods,
+        metric_list=metric_list,
+        columns={
+            "curve_masking": get_component_name(curve_masking),
+            "judge": get_component_name(estimated),
+        },
+        draws=name_draws(list_draws(search_masking, curve_masking, metric), identity),
+        own_settings=own_settings,
+        whole_fingerprints=whole_fingerprints,
+    )
+
+
+def _identify_rows(
+    work: CurvesWork, metric: Metric, curve_masking: Masking, method_name: str, identity: Settings
+) -> str:
+    """Hash everything that determines the rows of a method under a metric and a masking."""
+    parts = {
+        "order": work.order_fingerprints[method_name],
+        "curve_masking": describe_component(curve_masking),
+        "judge": describe_component(metric),
+        **describe_colours([curve_masking, metric], work.model),
+        **describe_corrections(metric, work.methods[method_name], work.model),
+    }
+    if work.source_run:  # The stored orders identify their own model, and not the scoring model.
+        parts["on"] = {key: x for key, x in identity.items() if key not in NON_MODEL_IDENTITY_KEYS}
+    return compute_fingerprint(parts)
 
 
 def compute_order_fingerprints(

@@ -5,10 +5,9 @@ metric then get only a few requests answered. Heatmaps are really computed, but 
 coalitions are random numbers. The user's functions are tried on a real image instead.
 """
 
-from collections import Counter
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -17,7 +16,6 @@ import torch
 
 from ..attribution.methods import Attribution, HeatMap, HeatmapProgram, Method
 from ..attribution.methods.user_calls import UserCallProgram
-from ..attribution.metrics import Metric
 from ..attribution.metrics.protocol import MetricTraits
 from ..core.components.plugin_errors import locate_plugin_error
 from ..core.system.error_messages import end_sentence, format_one_line
@@ -31,6 +29,7 @@ from ..inference.players import View, compute_rank_scores
 from ..models import Model
 from ..models.layers import make_example_image
 from ..preflight.batched_heatmaps import check_batched_heatmaps
+from .scoring import Scoring
 
 MAX_REQUESTS = 4
 """The number of requests after which a method or metric is abandoned."""
@@ -45,13 +44,11 @@ class RandomOutputs(CoalitionProgram):
     Attributes:
         rng: The generator for all requests. With a new generator per request, the two end points of
             a game would get the same output.
-        visible_fractions: How many coalitions were requested for each fraction of visible players.
     """
 
     rng: np.random.Generator
-    visible_fractions: Counter[float] = field(default_factory=Counter)
 
-    # The engine merges the requests of equal programs, which would mix their counts.
+    # The engine merges the requests of equal programs, which would mix their generators.
     __eq__ = object.__eq__  # type: ignore[assignment]
     __hash__ = object.__hash__
 
@@ -62,7 +59,7 @@ class RandomOutputs(CoalitionProgram):
     def launch(
         self, model: Model, pieces: list[CoalitionRows], spent: ForwardCounter
     ) -> BatchReadout:
-        """Return random outputs in the layout of a real batch, and update `visible_fractions`."""
+        """Return random outputs in the layout of a real batch."""
         n_rows = sum(map(len, pieces))
         n_read_classes = max(len(piece.readout.classes) for piece in pieces)
         # Each class has a logit and its log-odds. The last two columns describe the whole output.
@@ -72,8 +69,6 @@ class RandomOutputs(CoalitionProgram):
         features_BD = None
         if any(piece.readout.features for piece in pieces):
             features_BD = torch.from_numpy(self.rng.normal(size=(n_rows, model.n_features))).float()
-        for piece in pieces:
-            self.visible_fractions.update(piece.coalitions_CN.float().mean(1).tolist())
         n_classes = 1 if model.output == "scalar" else 3
         return BatchReadout(torch.from_numpy(outputs_BR).float(), features_BD, n_classes)
 
@@ -82,20 +77,16 @@ def run_dry_run(
     model: Model,
     regions_HW: torch.Tensor,
     *,
-    maskings: Mapping[str, Masking],
+    masking: Masking,
     methods: Mapping[str, Method],
-    metric: Metric,
+    scorings: Sequence[Scoring],
     target: str | int,
     prior: HeatMap | None = None,
-    metric_setting: str = "metric",
-    tries_methods: bool = True,
 ) -> None:
     """Try each component of an evaluation on a synthetic image.
 
-    `maskings` is indexed by the names of the settings, and the methods use its first masking. The
-    metric is tried only with the first method and its first scored objective, so neither mapping
-    may be empty. `prior` is the heatmap method from which the players are derived, if there is one.
-    Errors name the metric by `metric_setting`.
+    A metric is tried only with its first method and objective. `prior` is the heatmap method from
+    which the players are derived, if there is one.
 
     Raises:
         UsageError: If a component would fail on every image. The message starts with its setting.
@@ -105,22 +96,22 @@ def run_dry_run(
     image_CHW = make_example_image(model.preprocessing["input_size"])[0]
     session = ImageSession(model, View(image_CHW, model.preprocessing, blank=True), regions_HW, "")
     engine = Engine(model, counts_flops=False)
-    for setting, masking in maskings.items():
-        _, n_classes = run_for_setting(setting, engine, session.evaluate_full_image(masking, None))
-        run_for_setting(setting, engine, session.open_game(masking))
+    for tried in dict.fromkeys([masking, *(scoring.curve_masking for scoring in scorings)]):
+        setting = "masking" if tried == masking else "curve_masking"
+        _, n_classes = run_for_setting(setting, engine, session.evaluate_full_image(tried, None))
+        run_for_setting(setting, engine, session.open_game(tried))
         if isinstance(target, int) and target >= n_classes:
             raise UsageError(
                 f"target={target}: The model has classes 0 to {n_classes - 1}. Use one of these."
             )
 
     session.program_factory = partial(RandomOutputs, rng=np.random.default_rng(0))
-    setting, masking = next(iter(maskings.items()))
-    run_for_setting(setting, engine, session.evaluate_full_image(masking, 0))
-    game = run_for_setting(setting, engine, session.open_game(masking))
+    run_for_setting("masking", engine, session.evaluate_full_image(masking, 0))
+    game = run_for_setting("masking", engine, session.open_game(masking))
     start = partial(_answer_first_requests, session, masking)
     if prior is not None:
         run_for_setting("players.prior", engine, start(prior.heat, image_CHW, 0))
-    for name, method in methods.items() if tries_methods else ():
+    for name, method in methods.items():
         try:
             run_for_setting(f"methods.{name}", engine, start(method.explain, game))
             with _blame_setting(f"methods.{name}"):
@@ -128,13 +119,15 @@ def run_dry_run(
         except UsageError as error:
             raise UnusableMethodError(str(error), name) from error.__cause__
 
-    if check_methods_fit := MetricTraits(metric).fits:
-        check_methods_fit(methods, game.n_players)
-    first_method = next(iter(methods.values()))
-    attribution = _build_example_attribution(first_method, game.n_players)
-    objective = next(iter(MetricTraits(metric).select_objectives(first_method)), "insertion")
-    scoring = start(metric.judge, attribution, objective, game)
-    run_for_setting(metric_setting, engine, scoring)
+    for scoring in {scoring.setting: scoring for scoring in scorings}.values():
+        traits = MetricTraits(scoring.metric)
+        if traits.fits:
+            traits.fits(scoring.methods, game.n_players)
+        first_method = next(iter(scoring.methods.values()))
+        attribution = _build_example_attribution(first_method, game.n_players)
+        objective = next(iter(traits.select_objectives(first_method)), "insertion")
+        judging = start(scoring.metric.judge, attribution, objective, game)
+        run_for_setting(scoring.setting, engine, judging)
 
 
 def _build_example_attribution(method: Method, n_players: int) -> Attribution:

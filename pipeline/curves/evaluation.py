@@ -1,4 +1,4 @@
-"""Read the settings of the main job once, into the typed request from which its work is built.
+"""Read the settings of the main job once, into the typed values from which its work is built.
 
 `metrics=` and `curve_maskings=` spell a list of scorings, each of which is one metric under one
 masking. This module does not import PyTorch.
@@ -6,7 +6,7 @@ masking. This module does not import PyTorch.
 
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from ..core.components import build_component
 from ..core.components.options import Settings, read_options
@@ -15,13 +15,6 @@ from ..runtime.run.settings import ModelOptions, UntilOptions
 
 if TYPE_CHECKING:
     from ..attribution.metrics import Metric
-
-
-class Scoring(NamedTuple):
-    """The name of a metric, and the settings of the masking under which it scores the orders."""
-
-    metric: str
-    curve_masking: Settings
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -59,14 +52,14 @@ class Evaluation(ModelOptions):
             for name, node in self.metrics.items()
         }
 
-    def iter_scorings(self, with_curve_masking: Container[str]) -> Iterator[Scoring]:
-        """Yield all metrics, and then those whose masking can be chosen under each further one."""
+    def iter_scorings(self, with_curve_masking: Container[str]) -> Iterator[tuple[str, Settings]]:
+        """Pair all metrics with the first masking, then the named ones with each further one."""
         masked = [x for x in self.metrics if x in with_curve_masking]
         if self.curve_maskings and not masked:
             raise UsageError(
                 "curve_maskings: None of the metrics has a curve whose masking can be chosen. Add "
                 "regions to metrics, or remove curve_maskings."
             )
-        yield from (Scoring(metric, self.curve_masking) for metric in self.metrics)
+        yield from ((metric, self.curve_masking) for metric in self.metrics)
         for masking in self.curve_maskings.values():
-            yield from (Scoring(metric, masking) for metric in masked)
+            yield from ((metric, masking) for metric in masked)

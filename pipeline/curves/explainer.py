@@ -1,6 +1,6 @@
 """Search the order of one image, score it, and compute its interactions.
 
-`Explainer` needs no dataset. The workers of a run use it through `CurvesWork`, and the Python
+`Explainer` needs no dataset. The workers of a run use it through `Scoring`, and the Python
 functions `explain` and `evaluate_heatmaps` use it directly. Its steps are coroutines, which yield
 requests to the engine instead of calling the model.
 """
@@ -196,7 +196,7 @@ class Explainer:
     ) -> EngineCoroutine[dict[Objective, OrderResult]]:
         """Run a method, and return its order for each of its objectives with the cost."""
         prior_forwards = self.prior.most_forwards(1) if self.prior else 0
-        is_prior = self._is_prior(method)
+        is_prior = self.is_prior(method)
         if is_prior and session.prior_heatmap is not None:
             heat_HW, cost = session.prior_heatmap
             ranked = self.prior.rank_by_heatmap(heat_HW, session.regions_HW, prior_forwards)
@@ -218,7 +218,7 @@ class Explainer:
             orders[objective] = OrderResult(attribution, columns)
         return orders
 
-    def _is_prior(self, method: Method) -> bool:
+    def is_prior(self, method: Method) -> bool:
         """Return whether the heatmap from which the players are derived is a method's result."""
         return MethodTraits(self.prior).has_one_heatmap and method == self.prior
 

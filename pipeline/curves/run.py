@@ -1,35 +1,33 @@
-"""The sequence of the main job, from shards through workers and rows to curves and W&B.
+"""The sequence of the main job, from images through workers and rows to curves and W&B.
 
-1. `prepare_run` resolves the names in the settings, and `build_dataset` indexes the shards.
-2. `RunSession.complete` makes the plan, reconciles it with the stored rows, and hands the images
-   without rows to Ray workers. There, `work.py` turns each image into rows, with the orders and
-   interactions of `explainer.py`, and they become Parquet.
-3. `write_report` lets `study.py` aggregate the rows to curves, which go to the report and to W&B.
-
-PyTorch is imported late, so that Ray can start meanwhile.
+`compute_and_report` is the outline. PyTorch is imported late, so that Ray can start meanwhile.
 """
 
-import itertools
-from collections.abc import Callable, Container, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Container, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
-from ..core.components.options import Settings, read_options
+from ..core.components.options import Settings
 from ..core.storage import RowScope, RunDir
 from ..data import build_dataset
 from ..data.selection_checks import check_selection
 from ..errors import RunError, UnusableMethodError
 from ..runtime import tracking
-from ..runtime.completion import complete_study, print_failed_rows, print_summary
+from ..runtime.completion import (
+    PARTIAL_REPORT_PREFIX,
+    complete_study,
+    print_failed_rows,
+    print_summary,
+)
 from ..runtime.config import record_command
-from ..runtime.run.preview import PARTIAL_REPORT_PREFIX, Preview, select_preview
+from ..runtime.run.outcome import Outcome
 from ..runtime.run.session import RunSession
-from ..runtime.run.settings import RunOptions
 from ..runtime.run.stopping import listen_for_stop
 from ..runtime.sweep import CellRecord
 from ..runtime.verification.default_directory import check_run_directory
 from ..studies.base import StudySummary
-from .announcer import RunAnnouncer
+from .announcer import announce_worklist
 from .evaluation import Evaluation
 from .rows import CURVES
 
@@ -63,66 +61,55 @@ def check_main_job(
 
 
 def compute_and_report(settings: Settings) -> None:
-    """Compute the missing rows of all methods in the settings, and report the requested rows.
-
-    If too many rows fail, the successful rows are reported before the `RunError` is raised.
-    """
+    """Compute the missing rows of all methods in the settings, and report the requested rows."""
     evaluation = prepare_run(settings)
-    options = read_options(RunOptions, evaluation)
     check_run_directory(settings)
     if not settings["report"]:
         complete_study("curves", evaluation)
         return
-
-    # 1. Indexing the first shard reports a mistake in the dataset before the model is loaded. A
-    # folder of images is a single shard.
-    data = build_dataset(evaluation)
-    n_images = sum(len(positions) for _, positions in itertools.islice(data.select_samples(), 1))
     print("Checking a few images ...", flush=True)
-    announcer = RunAnnouncer(is_local=options.cluster["address"] is None)
-    is_new = not RunDir(options.out, CURVES).list_parts()
-    session: RunSession | None = None
+    with (
+        _report_early_end(settings) as started,
+        tracking.track_evaluation(evaluation) as log_outcome,
+        listen_for_stop(evaluation) as stop,
+        RunSession(
+            "curves", stop, record=record_command, announces_work=True, advises=True
+        ) as session,
+    ):
+        # The request names the images and the results. It is checked, and then recorded in `out`.
+        run = session.open_run(evaluation)
+        started.append(run.request.scope)
+        # Stored rows are reused unless their image or their code has changed.
+        worklist = session.find_missing(run)
+        seconds = announce_worklist(worklist, is_local=run.options.cluster["address"] is None)
+        preview = partial(
+            write_report, settings, PARTIAL_REPORT_PREFIX, run.request.scope, is_preview=True
+        )
+        # On the workers, `CurvesWork` computes the rows of each image, and a `Writer` stores them.
+        outcome = session.compute(run, worklist, preview if seconds > PREVIEW_THRESHOLD_S else None)
+        log_outcome(outcome.raise_early_end())
+    _report_outcome(settings, outcome)
 
-    def report_preview() -> None:
-        if session and announcer.estimated_s > PREVIEW_THRESHOLD_S:
-            write_report(settings, PARTIAL_REPORT_PREFIX, session.scope, is_preview=True)
 
-    preview_settings = build_preview_settings(evaluation, n_images) if is_new else None
-    preview = Preview(preview_settings, n_images, report_preview) if preview_settings else None
-    announcer.total_images = n_images if preview else 0
+@contextmanager
+def _report_early_end(settings: Settings) -> Iterator[list[RowScope]]:
+    """If a block ends in a `RunError`, report the finished rows of any scope that it has listed."""
+    scopes: list[RowScope] = []
+    try:
+        yield scopes
+    except RunError:
+        if scopes and scopes[0].open(settings["out"], CURVES).has_rows():
+            write_report(settings, PARTIAL_REPORT_PREFIX, scopes[0])
+        raise
 
-    with ExitStack() as tracked_run:
-        log_outcome = tracked_run.enter_context(tracking.track_evaluation(evaluation))
 
-        # 2. The workers compute and store the rows.
-        try:
-            with (
-                listen_for_stop(evaluation) as stop,
-                RunSession(
-                    "curves",
-                    stop,
-                    record=record_command,
-                    on_worklist=announcer,
-                    advises=True,
-                    images=announcer.total_images,
-                ) as session,
-            ):
-                outcome = session.complete_after_preview(evaluation, preview)
-        except RunError as error:
-            tracked_run.__exit__(type(error), error, error.__traceback__)
-            scope = session.scope if session else RowScope()
-            if scope.entries and scope.open(options.out, CURVES).has_rows():
-                write_report(settings, PARTIAL_REPORT_PREFIX, scope)
-            raise
-        tracked_run.callback(log_outcome, outcome)
-        print_summary(outcome)
-        if outcome.failure is None:
-            print_failed_rows(outcome)
-
-        # 3. The rows become a table, and then a report and a W&B run.
-        counts = outcome.row_counts
-        if outcome.failure is None or counts.failures.total() < counts.present:
-            write_report(settings, scope=outcome.scope, after_table=tracked_run.close)
+def _report_outcome(settings: Settings, outcome: Outcome) -> None:
+    """Print the table and write the report. Too many failed rows raise a `RunError` afterwards."""
+    print_summary(outcome)
+    if outcome.failure is None:
+        print_failed_rows(outcome)
+    if outcome.row_counts.failures.total() < outcome.row_counts.present or not outcome.failure:
+        write_report(settings, scope=outcome.scope)
     if outcome.failure is not None:
         raise outcome.failure
 
@@ -135,9 +122,8 @@ def write_report(
     is_preview: bool = False,
     cells: Sequence[CellRecord] = (),
     notes: Sequence[str] = (),
-    after_table: Callable[[], None] = lambda: None,
 ) -> None:
-    """Print the main result of a run, call `after_table`, and then write and track the report.
+    """Print the main result of a run, and then write and track the report.
 
     Without a `scope`, the report covers all current curves. `cells` and `notes` describe a sweep.
     A preview prints no table, and is not tracked.
@@ -161,19 +147,15 @@ def write_report(
 
     output = aggregation.GrowingText()
 
-    def show(answer: str) -> None:
-        output.print(answer)
-        after_table()
-
     if (stored_answer := record.read_answer()) is not None:
-        show(stored_answer)
+        output.print(stored_answer)
     else:
         _, _, summaries = aggregation.aggregate_and_report(
             settings,
             {"curves": scope},
             cells,
             [*notes, *[UNFINISHED_NOTE] * bool(prefix)],
-            on_summaries=lambda found: show(format_answer(found)),
+            on_summaries=lambda found: output.print(format_answer(found)),
             on_table=None if is_preview else lambda first: output.print(f"\n{first}"),
         )
         record.save(format_answer(summaries), summaries)
@@ -209,10 +191,3 @@ def retry_without_unusable_method[Result](
         print(f"warning: {error.method} is left out. {error}", flush=True)
         del methods[error.method]
         return action({**settings, "methods": methods})
-
-
-def build_preview_settings(settings: Settings, images: int) -> Settings | None:
-    """Select a preview, unless the run reads tar shards or `until` decides the images' order."""
-    evaluation = Evaluation.read(settings)
-    is_folder = "path" in evaluation.dataset
-    return select_preview(settings, images) if is_folder and not evaluation.until.method else None

@@ -19,12 +19,12 @@ from ..attribution.methods.base import MethodTraits
 from ..attribution.methods.gain_map import has_gains, has_magnitudes
 from ..attribution.metrics.full_heatmaps import has_pooled_heatmap
 from ..attribution.metrics.player_maps import reads_gain_map
+from ..attribution.metrics.protocol import MetricTraits
 from ..core.components.options import Settings
 from ..data.content import ORDER_INPUTS, have_different_inputs
 from ..errors import UsageError
 from ..inference.engine import Task
 from ..inference.game import Game, Objective
-from ..inference.game.session import EngineCoroutine, ImageSession
 from ..inference.players import Players
 from ..inference.players.protocol import PlayersTraits
 from ..models import Model
@@ -32,10 +32,8 @@ from ..studies.base.work import KnownRows, RequestedRows, Row
 from .class_orders import check_same_class_order
 from .dry_run import run_dry_run
 from .work import (
-    END_POINT_FORWARDS,
     CurvesWork,
     PreparedImage,
-    get_sample_columns,
     must_store_regions,
 )
 
@@ -72,7 +70,7 @@ class PlaceholderMethod(ScoringMethod):
 class TransferWork(CurvesWork):
     """Scores the orders that are stored in `source_run` on `model`.
 
-    No search runs, so `masking` equals `curve_masking`, and `methods` holds `PlaceholderMethod`s.
+    No search runs, so each scoring has only one masking, and `methods` holds `PlaceholderMethod`s.
     """
 
     def compute_rows(
@@ -82,24 +80,22 @@ class TransferWork(CurvesWork):
 
         An order that is missing or does not fit the image gives a row with the status `failed`.
         """
-        sample = image.sample
         rows: list[Row] = []
         requested_by_target: dict[int, list[tuple[str, Objective]]] = {}
         for row_id in requested:
             problem = self._find_problem(*row_id, known.get(row_id), image)
             if problem:
-                rows += self.build_failed_rows(
-                    sample.shard, sample.key, [row_id], problem, **get_sample_columns(sample)
-                )
+                rows += self._fail_rows(image, [row_id], problem)
             else:
                 requested_by_target.setdefault(known[row_id]["target"], []).append(row_id)
 
         for target, row_ids in requested_by_target.items():
             work = replace(self, target=target)
             target_rows = yield from work._compute_target_rows(image, row_ids, known)
+            regions = {self.fingerprints[key]: known[key, x]["regions"] for key, x in row_ids}
             for row in target_rows:
                 if row["status"] == "ok":
-                    row["regions"] = known[row["method"], row["objective"]]["regions"]
+                    row["regions"] = regions[row["fingerprint"]]
             rows += target_rows
         return rows
 
@@ -112,45 +108,32 @@ class TransferWork(CurvesWork):
         A metric that runs the method again is always rejected.
         """
         check_same_class_order(self)
-        if self._metric_repeats:
+        if any(MetricTraits(metric).explains_again for metric in self.metrics.values()):
             raise UsageError(
                 f"orders={self.source_run}: This metric explains images again, which only the "
                 "model of these orders can do. Choose another metric, such as regions, "
                 "or remove the setting orders."
             )
-        for reason in self.find_inapplicable_methods(self.metric).values():
-            raise UsageError(f"orders={self.source_run}: {reason}")
         run_dry_run(
             self.model,
             self.blank_regions_HW,
-            maskings={"curve_masking": self.curve_masking},
+            masking=self.masking,
             methods=self.methods,
-            metric=self.metric,
+            scorings=self.scorings,
             target=self.target,
-            metric_setting=self.metric_setting,
         )
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[object]) -> int:
-        """Return the expected number of forward passes for one image, or 0 if it has no orders.
-
-        They are the passes for the whole and the fully hidden image, and those of the metric.
-        """
-        n_orders = sum(row_id in known for row_id in requested)
-        if not n_orders:
-            return 0
-        return END_POINT_FORWARDS + n_orders * self.metric.forwards(self.n_players)
-
-    def open_session(self, image: PreparedImage) -> EngineCoroutine[ImageSession]:
-        """Open a session for timing. Players that only a stored row has are replaced by blanks."""
-        if image.regions_HW is None:
-            image = image._replace(regions_HW=self.blank_regions_HW, masking_states={})
-        return (yield from super().open_session(image))
+        """Return the expected number of forward passes for those rows that have a stored order."""
+        with_orders = [row_id for row_id in requested if row_id in known]
+        return super().estimate_forwards(with_orders, known)
 
     def _find_problem(
-        self, method_name: str, objective: Objective, stored_row: Row | None, image: PreparedImage
+        self, key: str, objective: Objective, stored_row: Row | None, image: PreparedImage
     ) -> str:
         """Return the reason why a stored order cannot be scored here, or an empty string."""
         run = self.source_run
+        method_name, scoring = self.results[key]
         if stored_row is None:
             return (
                 f"The run {run} has no order of {method_name} for {objective} of this image. "
@@ -161,7 +144,7 @@ class TransferWork(CurvesWork):
                 f"The run {run} has an order of {method_name} for another image or label with this "
                 "key. Use the same data as that run, or compute its orders again."
             )
-        reads_gains = reads_gain_map(self.metric, self.methods[method_name])
+        reads_gains = reads_gain_map(scoring.metric, self.methods[method_name])
         if reads_gains and stored_row["own_value"] is None:
             return (
                 f"The run {run} did not store the gains of {method_name}, which this metric reads. "

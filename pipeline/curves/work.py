@@ -1,39 +1,33 @@
-"""The main evaluation of one image, from its bytes to its result rows.
-
-`CurvesWork` performs these steps for every image of a run:
+"""The evaluator of the main job, which turns the bytes of one image into the rows of all results.
 
 1. `prepare_image` decodes the image and divides it into players. It runs on a reader thread.
 2. `predict_and_select_target` runs the model on the whole image and chooses the class to explain.
-3. `explain_and_score` runs once per method. The method ranks the players, and the metric scores
-   that order, by default with the AUC of an insertion or deletion curve.
-4. `compute_rows`, which drives steps 2 and 3, returns one row per method and objective. An error
+3. Each method ranks the players once, and the `Scoring` of each of its results scores that order,
+   by default with the AUC of an insertion or deletion curve. `explainer.py` has this step.
+4. `compute_rows`, which drives steps 2 and 3, returns one row per result and objective. An error
    becomes a row with the status `failed`, so that one image never stops a run.
 
 The steps that need the model are coroutines. They never call the model themselves. They yield
 requests to the engine, which batches the requests of many images and sends the outputs back.
-
-Step 3 is defined in the base class, in `explainer.py`.
 """
 
 from collections import defaultdict
-from collections.abc import Container, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, is_dataclass, replace
+from collections.abc import Container, Iterator, Mapping
+from dataclasses import dataclass, is_dataclass, replace
 from functools import cached_property
-from typing import ClassVar, NamedTuple
+from itertools import groupby
+from operator import itemgetter
+from typing import Any, ClassVar, NamedTuple
 
 import torch
 from torch import Tensor
 
 from ..attribution.methods import Method
-from ..attribution.methods.base import MethodTraits, count_usual_forwards
+from ..attribution.methods.base import MethodTraits
 from ..attribution.methods.captum import Captum
 from ..attribution.metrics import Metric
-from ..attribution.metrics.direction import get_declared_directions, get_measure_name
 from ..attribution.metrics.masks import MaskReader
-from ..attribution.metrics.measures import get_own_measures
 from ..attribution.metrics.protocol import MetricTraits
-from ..attribution.metrics.traits import explain_inapplicable
-from ..core.components.metric_settings import DEFAULT_METRIC, join_row_name
 from ..core.components.options import Settings
 from ..core.components.plugin_errors import is_plugin
 from ..core.components.user_code import UserFunction
@@ -57,58 +51,27 @@ from ..inference.players import Players, View, build_blank_view
 from ..inference.players.png import decode_regions, encode_regions
 from ..inference.players.protocol import PlayersTraits
 from ..inference.players.segment_anything import SegmentAnything
+from ..models import Model
 from ..models.questions import YES_CLASS
+from ..studies.base.result import Result
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
 from ..studies.base.work.base import ModelFiles
-from ..studies.base.work.corrections import has_interpreted_boxes, record_corrections
+from ..studies.base.work.corrections import has_interpreted_boxes
 from ..studies.base.work.trials import Subject, TrialImage
 from .dry_run import run_dry_run
 from .evaluation import Evaluation
 from .explainer import (
-    Explainer,
     MethodResults,
     OrderResult,
     restore_order,
     segment_by_heatmap,
 )
+from .forward_counts import count_forwards
 from .heatmap_inputs import HeatmapInputs
 from .metric_inputs import describe_metric_inputs
 from .rows import CURVES
+from .scoring import ScoredMethod, Scoring
 from .trial_subjects import MetricSubject, iter_subjects, list_gradient_baselines
-
-END_POINT_FORWARDS = 2
-"""Every image takes one forward pass with all players visible and one with all players hidden."""
-
-
-class _OpenedImage(NamedTuple):
-    """An image whose target is selected, with the results of each method so far."""
-
-    session: ImageSession
-    games: dict[Masking, Game]
-    columns: Row
-    results: defaultdict[str, MethodResults]
-
-
-class MetricList(NamedTuple):
-    """The place of a work's metric in the setting `metrics`.
-
-    Attributes:
-        name: The name of this metric.
-        names: The names of all metrics.
-        inapplicable: Why a metric cannot score a method, by the names of both.
-    """
-
-    name: str
-    names: list[str]
-    inapplicable: Mapping[str, Mapping[str, str]]
-
-    def describe_gaps(self) -> list[str]:
-        """Return a line for each method that a metric cannot score."""
-        return [
-            f"{metric} does not apply to {method}. {reason}"
-            for metric, reasons in self.inapplicable.items()
-            for method, reason in reasons.items()
-        ]
 
 
 class PreparedImage(NamedTuple):
@@ -119,83 +82,67 @@ class PreparedImage(NamedTuple):
             which needs the model.
         masking_states: The maskings that this image needs, each with the data that it precomputed,
             such as a blurred copy of the image. The data is None while `regions_HW` is None.
-        shared: If several metrics score the image, what they have computed for each `target`.
+        errors: Why the annotations or the masking of a result are unusable, by its key.
+        samples: The sample of each other result, whose `content` covers that result's inputs.
     """
 
     sample: Sample
     view: View
     regions_HW: Tensor | None
     masking_states: dict[Masking, object]
-    shared: dict[str | int, _OpenedImage] | None = None
+    samples: dict[str, Sample]
+    errors: dict[str, ValueError]
 
 
 @dataclass(frozen=True, kw_only=True)
-class CurvesWork(Explainer, Work):
-    """Computes the rows of the main evaluation, one per image, method and objective.
+class CurvesWork(Work):
+    """Computes the rows of the main evaluation, one per image, result and objective.
 
     Attributes:
-        metric_list: The metric's place among those of its run.
-        own_settings: The settings in which a run with this work alone differs from its whole run.
-        whole_fingerprints: For each fingerprint of estimates, that of the rows with whole curves.
+        masking: Hides players while a method searches for its order.
+        results: The method and the scoring of each result, by the keys of `fingerprints`.
     """
 
     kind: ClassVar[RowKind] = CURVES
-    counts_needed_players: ClassVar[bool] = True
     adapts_to_load: ClassVar[bool] = True
+    players: Players
+    masking: Masking
     methods: Mapping[str, Method]
-    metric_list: MetricList = field(default=MetricList(DEFAULT_METRIC, [DEFAULT_METRIC], {}))
-    own_settings: Settings = field(default_factory=dict)
-    whole_fingerprints: Mapping[str, str] | None = None
+    results: Mapping[str, ScoredMethod]
 
     # The steps for one image, in the order in which they run.
 
     def read_sample(self, ref: SampleRef) -> Sample:
-        """Read a sample with the additional files that the players, answer and metric need.
+        """Read a sample with the additional files that the players, answer and metrics need.
 
-        The answer is the model output that is explained, such as a class, a box or a mask.
+        The answer is the model output that is explained, such as a class, a box or a mask. Only
+        what an order depends on enters `content`, so a corrected box keeps the stored orders.
         """
-        order_members = _get_members(self.players)
-        if self.target == "label":
-            order_members += _get_members(self.answer)
-        # The metric's files are passed separately because an order does not depend on them. A
-        # corrected bounding box thus does not make a stored order invalid.
-        sample = super().read_sample(ref, order_members, _get_members(self.metric))
-        box_readers = {
-            METRIC_BOXES_INPUT: self.metric,
-            ANSWER_BOXES_INPUT: self.answer if self.target == "label" else None,
-        }
-        for name, component in box_readers.items():
-            box_field = getattr(component, "field", None)
-            if box_field and has_interpreted_boxes(sample, box_field):
-                sample = add_inputs(sample, {name: self._class_names_hash.encode()})
-        sample = self._heatmaps.attach(sample)
-        if isinstance(self.metric, MaskReader):
-            sample = self.metric.add_masks_to_content(sample)
+        answer = self.answer if self.target == "label" else None
+        annotations = [name for metric in self.metrics.values() for name in _get_members(metric)]
+        order_members = _get_members(self.players) + _get_members(answer)
+        sample = super().read_sample(ref, order_members, annotations)
+        sample = self._heatmaps.attach(self._add_box_classes(sample, ANSWER_BOXES_INPUT, answer))
         read_external_file = PlayersTraits(self.players).read_external_file
         external_file = read_external_file(sample) if read_external_file else None
         if external_file is None:
             return sample
         return add_inputs(sample, {PLAYERS_INPUT: external_file})
 
-    def _describe_reading(self) -> list[object]:
-        """Return the class names, and the stamps of any files of the players and the methods."""
-        stamp_external_files = PlayersTraits(self.players).stamp_external_files
-        return [
-            *super()._describe_reading(),
-            stamp_external_files and stamp_external_files(),
-            *self._heatmaps.stamps.values(),
-            *(self.metric.stamp_masks() if isinstance(self.metric, MaskReader) else []),
-            *([BOX_READER_VERSION] if hasattr(self.metric, "field") else []),
-        ]
+    def add_result_inputs(self, sample: Sample, key: str) -> Sample:
+        """Add the annotations that a result's metric reads to a sample's `content`."""
+        metric = self.results[key].scoring.metric
+        sample = self._add_annotation_inputs(sample, _get_members(metric))
+        sample = self._add_box_classes(sample, METRIC_BOXES_INPUT, metric)
+        return metric.add_masks_to_content(sample) if isinstance(metric, MaskReader) else sample
 
-    @cached_property
-    def _heatmaps(self) -> HeatmapInputs:
-        return HeatmapInputs(self.methods, self.data, self.model)
-
-    @property
-    def reads_annotations(self) -> bool:
-        """Whether the metric needs more of a sample than the methods do."""
-        return MetricTraits(self.metric).reads_annotations
+    def _add_box_classes(self, sample: Sample, name: str, reader: object) -> Sample:
+        """Add the class names to a sample's `content`, if a reader of boxes interprets them."""
+        if (box_field := getattr(reader, "field", None)) and has_interpreted_boxes(
+            sample, box_field
+        ):
+            return add_inputs(sample, {name: self._class_names_hash.encode()})
+        return sample
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
@@ -207,13 +154,21 @@ class CurvesWork(Explainer, Work):
         """
         view = self.read_view(ref)
         assert view.sample is not None
-        needs_masking = any(row_id not in known for row_id in requested)
-        needs_masking |= any(
-            self._lacks_interactions(name, row) for (name, _), row in known.items()
-        )
-        image = PreparedImage(view.sample, view, self._segment_without_model(view, known), {})
-        for masking in [self.masking] * needs_masking + [self.curve_masking]:
-            self.begin_masking(image, masking)
+        regions_HW = self._segment_without_model(view, known)
+        image = PreparedImage(view.sample, view, regions_HW, {}, {}, {})
+        needs_search = any(row_id not in known for row_id in requested)
+        if needs_search or any(self._lacks_interactions(key, x) for (key, _), x in known.items()):
+            self.begin_masking(image, self.masking)
+        self.begin_masking(image, self.scorings[0].curve_masking)
+        for scoring, row_ids in self._group_by_scoring(requested):
+            keys = [key for key, _ in row_ids]
+            try:
+                self.begin_masking(image, scoring.curve_masking)
+                sample = self.add_result_inputs(view.sample, keys[0])
+            except ValueError as error:
+                image.errors.update(dict.fromkeys(keys, error))
+            else:
+                image.samples.update(dict.fromkeys(keys, sample))
         return image
 
     def begin_masking(self, image: PreparedImage, masking: Masking) -> None:
@@ -231,24 +186,18 @@ class CurvesWork(Explainer, Work):
 
         The methods explain the target class, or the `answer` if there is one. An error gives rows
         with the status `failed`.
-
-        An `answer` is a model output other than a class, such as a detected box or a mask.
         """
         if self.answer is None:
             return (yield from self._compute_target_rows(image, requested, known))
 
         # An answer such as a box or a phrase is first turned into a yes/no question about the
         # image. From then on, the model acts as a classifier whose class "yes" is explained.
-        sample = image.sample
         try:
             question = yield from request_question(
-                self.answer, image.view.image_CHW, sample, self.target
+                self.answer, image.view.image_CHW, image.sample, self.target
             )
         except Exception as error:
-            sample_columns = get_sample_columns(sample)
-            return self.build_failed_rows(
-                sample.shard, sample.key, requested, error, **sample_columns
-            )
+            return self._fail_rows(image, requested, error)
         computation = self._compute_target_rows(image, requested, known)
         rows = yield from attach_question(question, computation)
         return [row | question.columns for row in rows]
@@ -256,61 +205,90 @@ class CurvesWork(Explainer, Work):
     def _compute_target_rows(
         self, image: PreparedImage, requested: RequestedRows, known: KnownRows
     ) -> Task:
-        """Select the target, open one game per masking, and compute the rows of every method."""
-        sample = image.sample
-        image_columns = get_sample_columns(sample)
-        shared = {} if image.shared is None else image.shared
+        """Select the target, and score the order of each method for each of its results."""
+        image_columns: Row = {}
         try:
-            if self.target not in shared:
-                shared[self.target] = yield from self._open_image(image, image_columns)
-            image_columns = shared[self.target].columns | {"content": sample.content}
-            target = shared[self.target].session.classes[0]
-            view, image_columns["content"] = yield from self.make_draws(image.view, sample, target)
-            yield from self._open_games(image, shared[self.target])
+            session = yield from self.predict_and_select_target(image, image_columns)
+            if must_store_regions(self.players):
+                image_columns["regions"] = encode_regions(session.regions_HW)
         except Exception as error:
-            return self.build_failed_rows(
-                sample.shard, sample.key, requested, error, **image_columns
-            )
-        session, games, _, method_results = shared[self.target]
-        if sample is not view.sample:  # It has the annotations of this work's metric.
-            view = replace(view, sample=sample)
-        if view is not image.view:
-            games = {masking: replace(game, view=view) for masking, game in games.items()}
+            return self._fail_rows(image, requested, error, **image_columns)
 
+        games: dict[Masking, Game] = {}
+        explanations = defaultdict[str, MethodResults](MethodResults)
         rows: list[Row] = []
-        for method_name, objectives in _group_by_method(requested).items():
-            known_orders: dict[Objective, OrderResult] = {
-                objective: restore_order(known[method_name, objective])
-                for objective in objectives
-                if (method_name, objective) in known
-            }
-            method = self.methods[method_name]
-            results = yield from self.explain_and_score(
-                session, games, method, objectives, known_orders, method_results[method_name]
+        for scoring, row_ids in self._group_by_scoring(requested):
+            try:
+                sample, own_games = yield from self._open_games(
+                    image, row_ids[0][0], session, games
+                )
+            except Exception as error:
+                rows += self._fail_rows(image, row_ids, error, **image_columns)
+                continue
+            columns = get_sample_columns(sample) | image_columns
+            for key, own_ids in groupby(row_ids, itemgetter(0)):
+                objectives = [objective for _, objective in own_ids]
+                orders = {x: restore_order(known[key, x]) for x in objectives if (key, x) in known}
+                name = self.results[key].method
+                scored = yield from scoring.explain_and_score(
+                    session, own_games, self.methods[name], objectives, orders, explanations[name]
+                )
+                rows += [
+                    self._build_result_row(sample, key, objective, scored.get(objective)) | columns
+                    for objective in objectives
+                ]
+        return list(map(self._heatmaps.keep_own_inputs, rows))
+
+    def _open_games(
+        self, image: PreparedImage, key: str, session: ImageSession, games: dict[Masking, Game]
+    ) -> EngineCoroutine[tuple[Sample, dict[Masking, Game]]]:
+        """Add the games that a result needs to `games`, and return them as its metric sees them.
+
+        The returned sample has the `content` of the result's rows.
+        """
+        if key in image.errors:
+            raise image.errors[key]
+        sample, scoring = image.samples[key], self.results[key].scoring
+        view = replace(image.view, sample=sample)
+        view, content = yield from self.make_draws(view, sample, session.classes[0], scoring.draws)
+        for masking in (scoring.masking, scoring.curve_masking):
+            if masking in image.masking_states and masking not in games:
+                games[masking] = yield from session.open_game(masking)
+        own_games = {masking: replace(game, view=view) for masking, game in games.items()}
+        return replace(sample, content=content), own_games
+
+    def _fail_rows(
+        self,
+        image: PreparedImage,
+        row_ids: RequestedRows,
+        error: Exception | str,
+        **columns: object,
+    ) -> list[Row]:
+        """Build failed rows of a readable image, each with the `content` of its result."""
+        rows: list[Row] = []
+        for key, objective in row_ids:
+            sample = image.samples.get(key, image.sample)
+            known = get_sample_columns(sample) | columns
+            rows += self.build_failed_rows(
+                sample.shard, sample.key, [(key, objective)], error, **known
             )
-            rows += [
-                self._build_result_row(sample, method_name, objective, results.get(objective))
-                for objective in objectives
-            ]
-        return [self._heatmaps.keep_own_inputs(row | image_columns) for row in rows]
+        return rows
 
-    def _open_image(self, image: PreparedImage, columns: Row) -> EngineCoroutine[_OpenedImage]:
-        """Select the target. `columns` keeps its new values after an error."""
-        session = yield from self.predict_and_select_target(image, columns)
-        if must_store_regions(self.players):
-            columns["regions"] = encode_regions(session.regions_HW)
-        return _OpenedImage(session, {}, columns, defaultdict(MethodResults))
+    def _group_by_scoring(self, requested: RequestedRows) -> list[tuple[Scoring, RequestedRows]]:
+        """Divide some rows among their scorings, and leave out the scorings without rows."""
+        groups = (
+            (
+                scoring,
+                [row_id for row_id in requested if self.results[row_id[0]].scoring is scoring],
+            )
+            for scoring in self.scorings
+        )
+        return [(scoring, row_ids) for scoring, row_ids in groups if row_ids]
 
-    def _open_games(self, image: PreparedImage, opened: _OpenedImage) -> EngineCoroutine[None]:
-        """Open this work's games, unless another work has done so or no method has to run."""
-        for masking in (self.masking, self.curve_masking):
-            if masking in image.masking_states and masking not in opened.games:
-                opened.games[masking] = yield from opened.session.open_game(masking)
-
-    def _lacks_interactions(self, method_name: str, stored_row: Row) -> bool:
+    def _lacks_interactions(self, key: str, stored_row: Row) -> bool:
         """Check whether a search's order was stored without its own values."""
-        has_interactions = MethodTraits(self.methods[method_name]).has_interactions
-        return has_interactions and stored_row["own_value"] is None
+        method = self.methods[self.results[key].method]
+        return MethodTraits(method).has_interactions and stored_row["own_value"] is None
 
     def predict_and_select_target(
         self, image: PreparedImage, row: Row
@@ -373,89 +351,99 @@ class CurvesWork(Explainer, Work):
         return self.players(view) if self.prior is None else None
 
     def _build_result_row(
-        self,
-        sample: Sample,
-        method_name: str,
-        objective: Objective,
-        result: OrderResult | Exception | None,
+        self, sample: Sample, key: str, objective: Objective, scored: OrderResult | Exception | None
     ) -> Row:
         """Turn one result of `explain_and_score` into a row with the status `ok` or `failed`."""
-        if isinstance(result, OrderResult):
-            row = self.build_row(sample.shard, sample.key, method_name, objective)
-            return row | result.columns | {"status": "ok"}
-        if result is None:
-            result = ValueError(
-                f"The method {method_name} returned no order for {objective}. Its `explain` must "
-                "return an order for each of its `objectives`."
+        if isinstance(scored, OrderResult):
+            row = self.build_row(sample.shard, sample.key, key, objective)
+            return row | scored.columns | {"status": "ok"}
+        if scored is None:
+            scored = ValueError(
+                f"The method {self.results[key].method} returned no order for {objective}. Its "
+                "`explain` must return an order for each of its `objectives`."
             )
-        (row,) = self.build_failed_rows(
-            sample.shard, sample.key, [(method_name, objective)], result
-        )
+        (row,) = self.build_failed_rows(sample.shard, sample.key, [(key, objective)], scored)
         return row
 
-    # Checks and estimates, which are used before the first image and by `pixel-quorum plan`.
+    def build_row(self, shard: str, key: str, method_name: str, facet: Objective) -> Row:
+        """Build the columns that identify a row. `method_name` is the key of its result."""
+        method, scoring = self.results[method_name]
+        row = super().build_row(shard, key, method_name, facet)
+        return {**row, "method": method, **scoring.columns}
+
+    # What the driver asks before the first image.
+
+    @cached_property
+    def scorings(self) -> list[Scoring]:
+        """Each metric under each of its maskings."""
+        return list({id(x.scoring): x.scoring for x in self.results.values()}.values())
+
+    @cached_property
+    def metrics(self) -> dict[str, Metric]:
+        """The metrics that apply to any method, by their names."""
+        return {scoring.metric_list.name: scoring.metric for scoring in self.scorings}
 
     @cached_property
     def expected_rows(self) -> list[tuple[str, Objective]]:
-        """Every pair of a method's name and one of its objectives."""
+        """Every pair of a result's key and one of its objectives."""
         return [
-            (name, objective)
-            for name, method in self.methods.items()
-            for objective in MetricTraits(self.metric).select_objectives(method)
+            (key, objective)
+            for key, (name, scoring) in self.results.items()
+            for objective in MetricTraits(scoring.metric).select_objectives(self.methods[name])
         ]
 
-    @property
-    def metric_directions(self) -> dict[str, bool]:
-        """Whether more is better, by measure name, as far as the metric declares it."""
-        return get_declared_directions(self.metric)
+    def list_results(self) -> list[Result]:
+        """Describe each method under each metric and masking that applies to it."""
+        gradient_baselines = list_gradient_baselines(self.methods)
+        descriptions = {id(scoring): scoring.describe() for scoring in self.scorings}
+        results = []
+        for result in super().list_results():
+            name, scoring = self.results[result.key]
+            stamps = self._annotation_stamps[scoring.metric_list.name]
+            results.append(
+                replace(
+                    result,
+                    name=scoring.name_rows(name),
+                    method=name,
+                    metric=scoring.metric_list.name,
+                    masking=scoring.columns.get("curve_masking", ""),
+                    reading_stamp=self._stamp_reading(*stamps, has_draws=bool(scoring.draws)),
+                    draws=tuple(scoring.draws),
+                    uses_gradients=name in gradient_baselines,
+                    own_settings=scoring.own_settings,
+                    provenance=descriptions[id(scoring)],
+                )
+            )
+        return results
 
-    @property
-    def own_provenance(self) -> dict[str, object]:
-        """What a table must know about the metric, so that reading the rows needs no plugin."""
-        traits = {
-            "has_curve": MetricTraits(self.metric).has_curve,
-            "is_over_players": MetricTraits(self.metric).is_over_players,
-            "smooths_heatmaps": bool(MetricTraits(self.metric).reads_pixels),
-            "reads_magnitudes": MetricTraits(self.metric).depends_on_magnitudes,
-        }
-        # No fingerprint depends on the name of a function, so its stored rows may have another.
-        names = {}
-        if isinstance(self.metric, UserFunction):
-            names = {"judge": self.metric.name, "measure": get_measure_name(self.metric)}
+    def _describe_reading(self) -> list[object]:
+        """Return the class names, and the stamps of any files of the players and the methods."""
+        stamp_external_files = PlayersTraits(self.players).stamp_external_files
+        return [
+            *super()._describe_reading(),
+            stamp_external_files and stamp_external_files(),
+            *self._heatmaps.stamps.values(),
+        ]
+
+    @cached_property
+    def _annotation_stamps(self) -> dict[str, list[object]]:
+        """For each metric, the values that change with the masks and boxes that it reads."""
         return {
-            "metric_names": names,
-            **record_corrections(self.metric, self.methods),
-            "more_is_better": self.metric_directions,
-            "measures": {name: vars(x) for name, x in get_own_measures(self.metric).items()},
-            "metric_traits": traits,
-            "metric_list": self.metric_list._asdict(),
-            "whole_fingerprints": self.whole_fingerprints or {},
+            name: [
+                *(metric.stamp_masks() if isinstance(metric, MaskReader) else []),
+                *([BOX_READER_VERSION] if hasattr(metric, "field") else []),
+            ]
+            for name, metric in self.metrics.items()
         }
 
-    @property
-    def subworks(self) -> Sequence[CurvesWork]:
-        """This work alone."""
-        return (self,)
+    @cached_property
+    def _heatmaps(self) -> HeatmapInputs:
+        return HeatmapInputs(self.methods, self.data, self.model)
 
     @property
-    def metric_name(self) -> str:
-        """The name of the metric among those of its run."""
-        return self.metric_list.name
-
-    @property
-    def metric_setting(self) -> str:
-        """The key of the metric's settings, for error messages."""
-        return f"metrics.{self.metric_name}"
-
-    def name_rows(self, method_name: str) -> str:
-        """Return the method's name, after that of its metric unless the run has the default."""
-        is_default = self.metric_list.names == [DEFAULT_METRIC]
-        return join_row_name("" if is_default else self.metric_name, method_name)
-
-    def select_settings(self, settings: Settings) -> Settings:
-        """Return the settings of a run that has only this work's metric and masking."""
-        kept = {name: x for name, x in settings.items() if name != "curve_maskings"}
-        return {**kept, **self.own_settings}
+    def prior(self) -> Any:
+        """The heatmap method from which the players are derived, or None for ordinary players."""
+        return PlayersTraits(self.players).prior
 
     @property
     def search_masking(self) -> Masking | None:
@@ -465,12 +453,7 @@ class CurvesWork(Explainer, Work):
     @cached_property
     def blank_regions_HW(self) -> Tensor:
         """The players of a blank image, which stand in for the players of a real image."""
-        view = build_blank_view(self.model.preprocessing)
-        if self.prior is None:  # The players of a plugin need not accept a heatmap argument.
-            return self.players(view)
-        height, width = self.model.input_hw
-        ramp_HW = torch.arange(height * width).view(height, width).float()
-        return self.players(view, ramp_HW)
+        return segment_blank_image(self.model, self.players)
 
     @cached_property
     def n_players(self) -> int:
@@ -478,51 +461,25 @@ class CurvesWork(Explainer, Work):
         return int(self.blank_regions_HW.max()) + 1
 
     def check_settings(self) -> None:
-        """Try the maskings, the methods and the metric on a synthetic image.
+        """Try the maskings, the methods and the metrics on a synthetic image.
 
         `UsageError` is raised if one of them would fail on every image.
         """
-        maskings = {"masking": self.masking}
-        if not self.uses_one_masking:
-            maskings["curve_masking"] = self.curve_masking
         run_dry_run(
             self.model,
             self.blank_regions_HW,
-            maskings=maskings,
+            masking=self.masking,
             methods=self.methods,
-            metric=self.metric,
+            scorings=self.scorings,
             target=self.target if self.answer is None else "prediction",
             prior=self.prior,
-            metric_setting=self.metric_setting,
-        )
-
-    def find_inapplicable_methods(self, metric: Metric) -> dict[str, str]:
-        """Return the reason for each method that a metric cannot score."""
-        reasons = {
-            name: explain_inapplicable(metric, name, method, self.n_players, self.model.input_hw)
-            for name, method in self.methods.items()
-        }
-        return {name: reason for name, reason in reasons.items() if reason}
-
-    def check_metric(self, *, with_masking: bool = False) -> None:
-        """Try only the metric on a synthetic image, and on request its masking."""
-        further = {"curve_masking": self.curve_masking} if with_masking else {}
-        run_dry_run(
-            self.model,
-            self.blank_regions_HW,
-            maskings={"masking": self.masking} | further,
-            methods=self.methods,
-            metric=self.metric,
-            target="prediction",
-            metric_setting=self.metric_setting,
-            tries_methods=False,
         )
 
     @property
     def can_share_gpu(self) -> bool:
         """False with an `answer`, Captum, Segment Anything or a plugin, whose memory is unknown."""
-        components = [self.players, self.masking, self.curve_masking, self.metric]
-        components += self.methods.values()
+        components = [self.players, self.masking, *self.methods.values(), *self.metrics.values()]
+        components += [scoring.curve_masking for scoring in self.scorings]
         return self.answer is None and not any(map(_needs_unknown_memory, components))
 
     def check_model_files(self) -> list[ModelFiles]:
@@ -530,39 +487,36 @@ class CurvesWork(Explainer, Work):
         return list(self._heatmaps.check())
 
     def describe_inputs(self) -> list[str]:
-        """Say how the metric reads masks and labels. Missing labels raise UsageError."""
-        return describe_metric_inputs(self, self.metric, self.metric_setting)
+        """Say how the metrics read masks and labels. Missing labels raise UsageError."""
+        return [
+            line
+            for name, metric in self.metrics.items()
+            for line in describe_metric_inputs(self, metric, f"metrics.{name}")
+        ]
 
     def iter_trial_subjects(self, settings: Settings) -> Iterator[Subject]:
-        """Yield the user's methods, metric and network."""
-        metrics = {self.metric_name: self.metric}
-        return iter_subjects(Evaluation.read(settings), self.model, self.methods, metrics)
+        """Yield the user's methods, metrics and network."""
+        return iter_subjects(Evaluation.read(settings), self.model, self.methods, self.metrics)
 
     def read_trial_image(self, ref: SampleRef, subject: Subject) -> TrialImage:
         """Decode an image and select its target, or raise ValueError."""
         image = self.prepare_image(ref, [], {})
+        masking = self.scorings[0].curve_masking
         if image.regions_HW is None and subject.role == "network":
             # The driver tries the network, and must not compute the heatmap of `players.prior`.
             image = image._replace(regions_HW=self.blank_regions_HW, masking_states={})
-            self.begin_masking(image, self.curve_masking)
+            self.begin_masking(image, masking)
         engine = Engine(self.model, counts_flops=False)
-        (opened,) = engine.run([self._open_image(image, {})], in_flight=1)
-        list(engine.run([self._open_games(image, opened)], in_flight=1))
-        game = opened.games[self.curve_masking]
+        (session,) = engine.run([self.predict_and_select_target(image, {})], in_flight=1)
+        (game,) = engine.run([session.open_game(masking)], in_flight=1)
+        is_metric = isinstance(subject, MetricSubject)
         return TrialImage(
             key=game.key,
             image_CHW=image.view.image_CHW.clone(),
-            regions_HW=opened.session.regions_HW,
+            regions_HW=session.regions_HW,
             target=game.target,
-            annotations=subject.metric.read_annotations(game)
-            if isinstance(subject, MetricSubject)
-            else {},
+            annotations=subject.metric.read_annotations(game) if is_metric else {},
         )
-
-    @property
-    def gradient_baselines(self) -> list[str]:
-        """The names of the built-in methods that may use the network's gradients."""
-        return list_gradient_baselines(self.methods)
 
     def measure_smallest_request(self) -> tuple[int, int]:
         """Return the coalitions in an average greedy step, and the tokens of the smallest one.
@@ -577,53 +531,17 @@ class CurvesWork(Explainer, Work):
         return max(1, self.n_players // 2), n_tokens
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[object]) -> int:
-        """Return the expected number of forward passes for the requested rows of one image.
+        """Return the expected number of forward passes for the requested rows of one image."""
+        return count_forwards(self.results, self.n_players, requested, known).total()
 
-        They are the passes for the whole and the fully hidden image, for any heatmap from which the
-        players are derived, for the methods without a known order, and for the metric.
-        """
-        to_search = [row_id for row_id in requested if row_id not in known]
-        total = END_POINT_FORWARDS
-        if to_search and not self.uses_one_masking:
-            total += 1  # Each masking has its own fully hidden image.
-        needs_players = len(to_search) == len(requested)  # A known row would supply them.
-        if self.prior is not None and needs_players:
-            total += self.prior.most_forwards(1)
-        for name in _group_by_method(to_search):
-            method = self.methods[name]
-            if needs_players and self._is_prior(method):
-                continue
-            total += count_usual_forwards(method, self.n_players)
 
-        if self._metric_repeats:
-            return total + sum(map(self.estimate_metric_forwards, _group_by_method(requested)))
-        n_curves = len(requested)
-        if self.uses_one_masking:  # A search has already seen the curve of its own order.
-            n_curves -= sum(self.methods[name].searches for name, _ in to_search)
-        return total + n_curves * self.metric.forwards(self.n_players)
-
-    def estimate_metric_forwards(self, method_name: str) -> int:
-        """Return the forward passes per image that score a method, if no curve can be reused."""
-        method = self.methods[method_name]
-        metric_forwards = self.metric.forwards(self.n_players)
-        if self._metric_repeats:  # The repeated explanations serve all objectives at once.
-            return metric_forwards + self._metric_repeats * count_usual_forwards(
-                method, self.n_players
-            )
-        return len(MetricTraits(self.metric).select_objectives(method)) * metric_forwards
-
-    @property
-    def _metric_repeats(self) -> int:
-        """The number of additional times that the metric runs a method for each image."""
-        return MetricTraits(self.metric).explains_again
-
-    def open_session(self, image: PreparedImage) -> EngineCoroutine[ImageSession]:
-        """Open a session for timing an image, and run the model only if the players need it."""
-        if image.regions_HW is None:
-            return (yield from self.predict_and_select_target(image, {}))
-        return ImageSession(
-            self.model, image.view, image.regions_HW, image.sample.key, image.masking_states
-        )
+def segment_blank_image(model: Model, players: Players) -> Tensor:
+    """Return the player of each pixel (H, W) of a blank image."""
+    view = build_blank_view(model.preprocessing)
+    if PlayersTraits(players).prior is None:  # A plugin's players need not accept a heatmap.
+        return players(view)
+    height, width = model.input_hw
+    return players(view, torch.arange(height * width).view(height, width).float())
 
 
 def must_store_regions(players: Players) -> bool:
@@ -634,14 +552,6 @@ def must_store_regions(players: Players) -> bool:
 def get_sample_columns(sample: Sample) -> Row:
     """Return the columns that are known as soon as a sample has been read."""
     return {"label": sample.label, "content": sample.content}
-
-
-def _group_by_method(requested: RequestedRows) -> dict[str, list[Objective]]:
-    """Return the requested objectives of each method, in the order of the request."""
-    objectives_by_method: dict[str, list[Objective]] = {}
-    for method_name, objective in requested:
-        objectives_by_method.setdefault(method_name, []).append(objective)
-    return objectives_by_method
 
 
 def _get_members(component: object) -> tuple[str, ...]:

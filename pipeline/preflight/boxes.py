@@ -60,16 +60,14 @@ class BoxedImage(NamedTuple):
 
 def check_boxes(probe: Probe) -> None:
     """Refuse boxes that a metric or an answer would read in the wrong size, format or numbering."""
-    readers: dict[tuple[str, str], list[tuple[Work, Boxes | Box]]] = {}
-    for work in probe.work.subworks:
-        answer = work.answer if work.target == "label" else None
-        for reader in (getattr(work, "metric", None), answer):
-            if isinstance(reader, Boxes | Box):
-                readers.setdefault((reader.field, reader.form), []).append((work, reader))
+    work = probe.work
+    readers: dict[tuple[str, str], list[Boxes | Box]] = {}
+    for reader in (*work.metrics.values(), work.answer if work.target == "label" else None):
+        if isinstance(reader, Boxes | Box):
+            readers.setdefault((reader.field, reader.form), []).append(reader)
     for (field, form), users in readers.items():
-        work = users[0][0]
         images = check_box_places(_read_boxed_images(work, field, form), work.data.box_size)
-        rules = {reader.classes for _, reader in users if isinstance(reader, Boxes)} - {"all"}
+        rules = {reader.classes for reader in users if isinstance(reader, Boxes)} - {"all"}
         if rules and work.answer is None:
             _check_box_classes(images, needs_class="target" in rules)
 

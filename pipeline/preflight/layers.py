@@ -7,10 +7,10 @@ from .probe import Probe
 
 def check_read_layers(probe: Probe) -> None:
     """Raise UnusableMethodError for a method whose layers cannot stand for the model."""
-    for work in probe.work.subworks:
-        list_read_layers(getattr(work, "prior", None), work.model)
-        for name, method in getattr(work, "methods", {}).items():
-            try:
-                list_read_layers(method, work.model)
-            except UsageError as error:
-                raise UnusableMethodError(f"methods.{name}: {error}", name) from None
+    work = probe.work
+    list_read_layers(getattr(work, "prior", None), work.model)
+    for name, method in getattr(work, "methods", {}).items():
+        try:
+            list_read_layers(method, work.model)
+        except UsageError as error:
+            raise UnusableMethodError(f"methods.{name}: {error}", name) from None

@@ -36,14 +36,15 @@ class MaskedImage(NamedTuple):
 
 def check_masks(probe: Probe) -> None:
     """Refuse masks whose outlines fit the images far better in another place."""
-    if probe.work.data.box_size == 1:
+    work = probe.work
+    if work.data.box_size == 1:
         return
     readers = {
-        (metric.folder, metric.member, metric.fixed_values): (work, metric)
-        for work in probe.work.subworks
-        if isinstance(metric := getattr(work, "metric", None), MaskReader) and metric.reads_masks
+        (metric.folder, metric.member, metric.fixed_values): metric
+        for metric in work.metrics.values()
+        if isinstance(metric, MaskReader) and metric.reads_masks
     }
-    for work, metric in readers.values():
+    for metric in readers.values():
         images = read_annotated_images(work, partial(_read_masked_image, work, metric))
         thumbnails = decode_thumbnails([image.sample for image in images])
         if not thumbnails:

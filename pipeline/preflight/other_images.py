@@ -16,8 +16,8 @@ def check_other_images(probe: Probe) -> None:
 
     A draw fails only if nearly all images are unsuitable, so it would fail for most images.
     """
-    draws = {name: (x, draw) for x in probe.work.subworks for name, draw in x.draws.items()}
-    for work, draw in draws.values():
+    work = probe.work
+    for draw in work.draws.values():
         for view in probe.views:
             if draw.is_for_mosaic:
                 _check_partners(work, draw, view)

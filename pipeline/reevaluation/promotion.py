@@ -10,11 +10,11 @@ from ..analysis.statistics.label_fit import check_stored_labels
 from ..audits.findings.manifest import read_manifest
 from ..core.components.options import read_options
 from ..core.storage import RunDir, Storage, open_rows
+from ..core.storage.gaps import lacks_rows
 from ..core.storage.parts import find_distinct_rows
 from ..core.storage.scope import was_joined_last
 from ..core.storage.selections import SelectionHistory, list_pooled_splits
 from ..core.system.counts import join_words
-from ..curves.joining.gaps import lacks_rows
 from ..curves.rows import CURVES
 from ..errors import UsageError
 from ..runtime.config.job_schemas import ReevaluateConfig

@@ -14,7 +14,7 @@ from ..analysis.report.method_styles import MethodStyles
 from ..analysis.report.tables import Table
 from ..core.components.options import read_options
 from ..core.storage import RowScope, RunDir, RunView, Storage
-from ..core.storage.scope import list_join_gaps
+from ..core.storage.gaps import list_gaps
 from ..core.system.patience import announce_if_slow
 from ..data.listings import IMAGE_OPTIONS
 from ..studies.base import AggregationOptions, StudySummary, registry
@@ -200,7 +200,7 @@ def _list_notes(summaries: Sequence[StudySummary]) -> list[str]:
     ]
     views = [summary.run for summary in summaries if isinstance(summary.run, RunView)]
     outdated_lines = [view.describe_outdated_rows() for view in views]
-    gaps = dict.fromkeys(gap for view in views for gap in list_join_gaps(view))
+    gaps = dict.fromkeys(gap for view in views for gap in list_gaps(view))
     caveats = [line for summary in summaries for line in summary.caveats]
     lines = [*gaps, *caveats, *failure_lines, *outdated_lines, *_compare_data_versions(summaries)]
     return [line for line in lines if line]

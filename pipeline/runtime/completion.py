@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from .sweep.results import SweepResult
     from .sweep.running import CompleteCell, PrepareSettings
 
+PARTIAL_REPORT_PREFIX = "so far: "
 RETRY_HINT = "Add retry=failed to compute the failed rows again."
 
 

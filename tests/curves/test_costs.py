@@ -15,7 +15,7 @@ from pixel_quorum.attribution.methods.random import Random
 from pixel_quorum.attribution.methods.saliency import Saliency
 from pixel_quorum.attribution.metrics.regions import Regions
 from pixel_quorum.curves.costs import estimate_costs
-from pixel_quorum.curves.work import CurvesWork
+from pixel_quorum.curves.scoring import Scoring
 from pixel_quorum.data.shards import Shards
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.answers.box import Box
@@ -28,6 +28,7 @@ from pixel_quorum.models.tasks.torchvision_detectors import TorchvisionDetector
 from pixel_quorum.models.torchvision import read_detector_preprocessing
 from tests.support.files import encode, write_tar
 from tests.support.games import build_moxi
+from tests.support.one_image import assemble_work
 from tests.support.small_detectors import build_torchvision_detector
 
 METHODS = {
@@ -51,7 +52,7 @@ def shard(tmp_path_factory) -> str:
 @pytest.fixture
 def unshared_curves(monkeypatch):
     """A plan cannot know which points two orders share, or where a ranking one by one flips."""
-    monkeypatch.setattr(CurvesWork, "counts_needed_players", False)
+    monkeypatch.setattr(Scoring, "counts_needed_players", False)
     monkeypatch.setattr("pixel_quorum.curves.explainer.Regions", type("OtherMetric", (), {}))
 
 
@@ -59,7 +60,7 @@ def unshared_curves(monkeypatch):
 @pytest.mark.usefixtures("unshared_curves")
 @pytest.mark.parametrize("curve_masking", [Zero(), Blur()], ids=["own", "other"])
 def test_planned_forward_passes_equal_those_of_the_run(curve_masking, small_model, shard):
-    work = CurvesWork(
+    work = assemble_work(
         data=Shards(name="x", shards=shard),
         model=small_model,
         players=PatchGrid(grid=4),
@@ -75,7 +76,7 @@ def test_planned_forward_passes_equal_those_of_the_run(curve_masking, small_mode
     plans = {cost.method: cost for cost in estimate_costs(work, refs, timed_images=2)}
     assert set(plans) == {*METHODS, "(end points)"}
     assert plans["search"].forwards - plans["chance"].forwards < 2 * 136
-    assert all(cost.images == 2 and cost.device_hours >= 0 for cost in plans.values())
+    assert all(cost.device_hours >= 0 for cost in plans.values())
     engine = Engine(small_model)
     tasks = [
         work.compute_rows(work.prepare_image(ref, work.expected_rows, {}), work.expected_rows, {})
@@ -94,7 +95,7 @@ def test_planned_forward_passes_equal_those_of_the_run(curve_masking, small_mode
 def test_planned_forward_passes_of_a_detector_equal_those_of_the_run(shard):
     """The plan must include the forward pass that finds the box to explain."""
     network, methods = build_torchvision_detector("ssd"), {"heat": GradCam(), "chance": Random()}
-    work = CurvesWork(
+    work = assemble_work(
         data=Shards(name="x", shards=shard),
         model=Model(
             module=TorchvisionDetector(network), preprocessing=read_detector_preprocessing(network)
@@ -140,7 +141,7 @@ class NanSaliency(Saliency):
 @pytest.mark.thorough
 def test_plan_counts_the_failures_of_a_method(tiny_model, shard):
     methods = {"blind": NanSaliency(), "chance": Random()}
-    work = CurvesWork(
+    work = assemble_work(
         data=Shards(name="x", shards=shard),
         model=tiny_model,
         players=Halves(),
@@ -184,7 +185,7 @@ def test_peak_memory_is_measured_separately_for_each_method(tiny_model, shard):
         "much": AllocatingSaliency(n_floats=100_000_000),
         "after": AllocatingSaliency(),
     }
-    work = CurvesWork(
+    work = assemble_work(
         data=Shards(name="x", shards=shard),
         model=tiny_model,
         players=PatchGrid(grid=4),
@@ -207,7 +208,7 @@ def test_peak_memory_is_measured_separately_for_each_method(tiny_model, shard):
 
 def test_planning_fails_without_a_readable_image(tiny_model, tmp_path):
     shard = str(write_tar(tmp_path / "x.tar", {"a.png": b"no image"}))
-    work = CurvesWork(
+    work = assemble_work(
         data=Shards(name="x", shards=shard),
         model=tiny_model,
         players=PatchGrid(grid=4),
@@ -250,7 +251,7 @@ def test_plan_keeps_its_time_limit_and_reports_progress(tiny_model, shard, monke
     clock = SimpleNamespace(monotonic=lambda: len(SLOW_CALLS) / 4 + next(readings) / 1000)
     monkeypatch.setattr("pixel_quorum.curves.costs.time", clock)
     methods, messages = {"slow": SlowSaliency(), "chance": Random()}, []
-    work = CurvesWork(
+    work = assemble_work(
         data=Shards(name="x", shards=shard),
         model=tiny_model,
         players=PatchGrid(grid=4),
@@ -270,8 +271,8 @@ def test_plan_keeps_its_time_limit_and_reports_progress(tiny_model, shard, monke
         )
     }
     assert clock.monotonic() <= 4  # It would take over 100 s without the limit.
-    assert plans["slow"].is_upper_bound and plans["slow"].forwards == len(refs) * (500 + 2 * 15)
+    assert plans["slow"].is_extrapolated and plans["slow"].forwards == len(refs) * (500 + 2 * 15)
     assert plans["slow"].device_hours * 3600 > len(refs) * 500 * 0.02
-    assert not plans["chance"].is_upper_bound
+    assert not plans["chance"].is_extrapolated
     assert "Timing slow (1 of 2)" in messages
     assert "Timing forward passes with the masking zero" in messages

@@ -20,6 +20,7 @@ from pixel_quorum.inference.players.patch_grid import PatchGrid
 from pixel_quorum.studies.undesirable.work import MasksWork
 from tests.support.files import encode, write_tar
 from tests.support.games import build_moxi
+from tests.support.one_image import assemble_work
 
 METHODS = {"search": build_moxi("insertion"), "heat": GradCam(), "chance": Random()}
 
@@ -33,7 +34,7 @@ def shards(tmp_path_factory) -> str:
 
 @pytest.fixture
 def work(tiny_model, shards) -> CurvesWork:
-    return CurvesWork(
+    return assemble_work(
         data=Shards(name="x", shards=shards),
         model=tiny_model,
         players=PatchGrid(grid=4),

@@ -9,7 +9,7 @@ from PIL import Image
 from pixel_quorum.analysis.statistics import save_summary
 from pixel_quorum.core.components import build_component
 from pixel_quorum.curves.analysis import paper_tables
-from pixel_quorum.curves.build import build_curves_work
+from pixel_quorum.curves.build import build
 from pixel_quorum.errors import UsageError
 from pixel_quorum.jobs import run as main_job
 from pixel_quorum.studies.base import build_work, registry
@@ -205,4 +205,4 @@ def test_moxis_experiment_prepares_an_image_as_the_authors_processor_does(one_th
 def test_an_experiment_may_be_run_with_fewer_methods_than_its_table(experiment, extra_overrides):
     overrides = [f"experiment={experiment}", *extra_overrides, "model.name=none"]
     with pytest.raises(UsageError, match=r"model\.name='none'"):  # The model is checked last.
-        build_curves_work(main_job.main.settings(overrides))
+        build(main_job.main.settings(overrides))

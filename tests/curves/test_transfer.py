@@ -86,12 +86,12 @@ def run_inline(settings: dict, retry: bool = False) -> tuple[RunDir, int, int]:
         deadline_s=60,
         engine_thread=EngineThread(pytest.fail),
     )
-    image_pipeline.add_leases(worklist.build_leases(worklist.take_spans()))
-    n_remaining, deadline = worklist.counts.missing_images, time.monotonic() + 60
+    image_pipeline.add_leases(worklist.build_leases(worklist.list_spans()))
+    n_remaining, deadline = len(worklist.images), time.monotonic() + 60
     while n_remaining and time.monotonic() < deadline:
         n_remaining -= len(image_pipeline.wait_for_report(low_watermark=10**6, timeout_s=0.2).done)
     image_pipeline.close()
-    return run, worklist.counts.missing_rows, engine.counters.forwards
+    return run, worklist.n_missing_rows, engine.counters.forwards
 
 
 def read_rows_by_id(run: RunDir, **where) -> dict[tuple[str, str, str], dict]:

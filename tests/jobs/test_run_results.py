@@ -15,13 +15,12 @@ from pixel_quorum.analysis.report.method_styles import MethodStyles
 from pixel_quorum.attribution.methods.fast import Fast
 from pixel_quorum.core.storage import Storage
 from pixel_quorum.core.system.csv_text import parse_csv
-from pixel_quorum.curves.announcer import RunAnnouncer
+from pixel_quorum.curves.announcer import announce_worklist
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.masking.blur import Blur
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.inference.players.patch_grid import PatchGrid
 from pixel_quorum.jobs import aggregate, figures, run, show
-from pixel_quorum.runtime.run.reuse.worklist import ScanCounts
 from tests.support import pets
 from tests.support.commands import WITHOUT_RAY
 from tests.support.one_image import build_curves_work
@@ -143,6 +142,7 @@ def test_a_vision_transformer_under_a_flat_fill_is_told_of_token_drop(
     """A grid of 3 cuts through the model's tokens, which therefore cannot be dropped."""
     settings = {"masking": masking, "curve_masking": masking, "players": PatchGrid(grid=grid)}
     work = build_curves_work(build_small_vit(), methods={"moxi": Fast()}, **settings)
-    worklist = SimpleNamespace(work=work, counts=ScanCounts(), is_scanned=True)
-    RunAnnouncer(is_local=False)(worklist)
+    worklist = SimpleNamespace(work=work, images=[(0, 0)], n_requested_rows=2, n_missing_rows=2)
+    worklist.request = SimpleNamespace(n_images=1)
+    announce_worklist(worklist, is_local=False)
     assert ("masking=token_drop" in capsys.readouterr().out) == is_named

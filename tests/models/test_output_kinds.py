@@ -14,10 +14,9 @@ from pixel_quorum.attribution.scores.submodular import Submodular
 from pixel_quorum.attribution.scores.target import Target
 from pixel_quorum.attribution.searches.greedy import Greedy
 from pixel_quorum.core.storage import RunDir, parts
-from pixel_quorum.curves.build import build_curves_work
+from pixel_quorum.curves.build import build
 from pixel_quorum.curves.rows import CURVES, SCHEMA
 from pixel_quorum.curves.study import summarize_curves
-from pixel_quorum.curves.work import CurvesWork
 from pixel_quorum.data.shards import Shards
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.engine import Engine
@@ -30,6 +29,7 @@ from pixel_quorum.models.torchvision import TorchvisionModel
 from pixel_quorum.studies.base.options import AggregationOptions
 from tests.support.files import encode, write_tar
 from tests.support.games import build_moxi
+from tests.support.one_image import assemble_work
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 
@@ -66,7 +66,7 @@ def shard(tmp_path_factory):
 
 
 def build_work(network, shard, **methods):
-    return CurvesWork(
+    return assemble_work(
         data=Shards(name="x", shards=shard),
         model=network,
         players=PatchGrid(grid=4),
@@ -179,7 +179,7 @@ def test_only_non_default_output_kind_changes_fingerprint(tiny_model, monkeypatc
         settings = main_job.main.settings([*options, *model_options, "players=patch7", *overrides])
         if drop:
             del settings["model"]["output"]
-        return dict(build_curves_work(settings).fingerprints)
+        return dict(build(settings).fingerprints)
 
     assert (
         compute_fingerprints()

@@ -11,7 +11,7 @@ import timm
 import torch
 from PIL import Image
 
-from pixel_quorum.curves.build import build_curves_work
+from pixel_quorum.curves.build import build
 from pixel_quorum.inference.engine import Engine
 from pixel_quorum.jobs import run as main_job
 from pixel_quorum.studies.base.work import build_provenance
@@ -48,7 +48,7 @@ def workspace(tmp_path_factory):
             *("methods=[saliency,random_0]", f"out={directory}/v1"),
         ]
     )
-    work = build_curves_work(settings)
+    work = build(settings)
     prepared_images = [work.prepare_image(ref, work.expected_rows, {}) for ref in work.data.index()]
     tasks = [work.compute_rows(image, work.expected_rows, {}) for image in prepared_images]
     rows = [row for image_rows in Engine(work.model).run(tasks, in_flight=4) for row in image_rows]

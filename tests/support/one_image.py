@@ -1,5 +1,6 @@
 """Compute the rows of one synthetic image in this process, without Ray and without files."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import numpy as np
@@ -7,6 +8,8 @@ from PIL import Image
 
 from pixel_quorum.attribution.methods.random import Random
 from pixel_quorum.attribution.metrics.regions import Regions
+from pixel_quorum.curves.dry_run import run_dry_run
+from pixel_quorum.curves.scoring import ScoredMethod, Scoring
 from pixel_quorum.curves.work import CurvesWork
 from pixel_quorum.data import Sample
 from pixel_quorum.inference.engine import Engine
@@ -26,6 +29,17 @@ def make_image_sample(label: int | None = 3, key: str = "k") -> Sample:
     return Sample(shard="s", key=key, encoded=encode(image, "PNG"), label=label)
 
 
+def assemble_work(*, metric, curve_masking, methods, **fields) -> CurvesWork:
+    """Build a `CurvesWork` that has one result for each method."""
+    shared = {name: fields[name] for name in ("model", "players", "masking")}
+    scoring = Scoring(**shared, metric=metric, curve_masking=curve_masking, methods=methods)
+    scoring = replace(scoring, draws=fields.get("draws", {}))
+    results = {name: ScoredMethod(name, scoring) for name in methods}
+    fields.setdefault("fingerprints", {name: name for name in methods})
+    fields.setdefault("order_fingerprints", fields["fingerprints"])
+    return CurvesWork(methods=methods, results=results, **fields)
+
+
 def build_curves_work(model, **changes) -> CurvesWork:
     """Build a `CurvesWork` with any fields changed. Its dataset takes samples as references."""
     settings = {
@@ -35,17 +49,9 @@ def build_curves_work(model, **changes) -> CurvesWork:
         "metric": Regions(),
         "methods": SEARCHES | CONTROL,
     } | changes
-    fingerprints = {name: name for name in settings["methods"]}
     data = SimpleNamespace(name="toy", exif=False, read=lambda sample, *_: sample)
     data.class_outputs, data.counts_labels_from_one = None, False
-    return CurvesWork(
-        data=data,  # type: ignore
-        model=model,
-        names={},
-        fingerprints=fingerprints,
-        order_fingerprints=fingerprints,
-        **settings,
-    )
+    return assemble_work(data=data, model=model, **settings)
 
 
 def compute_image_rows(work: CurvesWork, sample: Sample, known=None) -> tuple[dict, int]:
@@ -55,3 +61,12 @@ def compute_image_rows(work: CurvesWork, sample: Sample, known=None) -> tuple[di
     image = work.prepare_image(sample, work.expected_rows, known)  # type: ignore[arg-type]
     (rows,) = engine.run([work.compute_rows(image, work.expected_rows, known)], in_flight=1)
     return {(row["method"], row["objective"]): row for row in rows}, engine.counters.forwards
+
+
+def try_components(model, regions_HW, *, masking, methods, metric, target) -> None:
+    """Run the dry run with which a command begins, for one metric."""
+    shared = {"model": model, "players": None, "masking": masking, "curve_masking": masking}
+    scorings = [Scoring(**shared, metric=metric, methods=methods)]
+    run_dry_run(
+        model, regions_HW, masking=masking, methods=methods, scorings=scorings, target=target
+    )

@@ -1,62 +1,57 @@
 """Reconcile a work with a run directory as a session does, but without its lock and its workers."""
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from types import SimpleNamespace
 
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.curves.rows import CURVES
-from pixel_quorum.runtime.run.plan import build_plan
+from pixel_quorum.runtime.run.request import build_request
 from pixel_quorum.runtime.run.reuse.current_rows import CurrentRows
 from pixel_quorum.runtime.run.reuse.inspection import Inspector
 from pixel_quorum.runtime.run.reuse.stored_state import StateReader
+from pixel_quorum.runtime.run.reuse.worklist import Worklist
 from pixel_quorum.runtime.run.settings import ModelOptions
 from pixel_quorum.runtime.run.user_code.examination_sites import LocalSite, Sites
 from pixel_quorum.runtime.run.user_code.examiner import Examiner
 from pixel_quorum.runtime.run.user_code.versions import UserCode
+from pixel_quorum.studies.base.work import Work
 
 
-def build_fake_work(data, fingerprints: dict[str, str]) -> SimpleNamespace:
-    """Return a work without a model, which has one row for each method and image."""
-    work = SimpleNamespace(
-        kind=CURVES,
-        data=data,
-        read_sample=data.read,
-        model=SimpleNamespace(name="fake"),
-        classes=SimpleNamespace(names=()),
-        expected_rows=[(name, "insertion") for name in fingerprints],
-        fingerprints=fingerprints,
-        order_fingerprints={name: f"o-{name}" for name in fingerprints},
-        source_run="",
-        source_kind=None,
-        reading_stamp="",
-        draws={},
-        split_stamp="",
-        candidates=None,
-        name_rows=lambda method: method,
-        names={},
-        own_provenance={},
-        gradient_baselines=(),
-        get_proof_column=lambda method: None,
-        select_settings=lambda settings: settings,
-        estimate_forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
-    )
-    work.subworks = [work]
-    return work
+@dataclass(frozen=True, kw_only=True)
+class FakeWork(Work):
+    """A work without a model, which has one row for each method and image."""
+
+    kind = CURVES
+
+    @property
+    def expected_rows(self):
+        return [(name, "insertion") for name in self.fingerprints]
+
+    def estimate_forwards(self, requested, known):
+        return 10 * len(requested) - 9 * sum(row in known for row in requested)
+
+
+def build_fake_work(data, fingerprints: dict[str, str]) -> FakeWork:
+    orders = {name: f"o-{name}" for name in fingerprints}
+    model = SimpleNamespace(name="fake")
+    return FakeWork(data=data, model=model, fingerprints=fingerprints, order_fingerprints=orders)
+
+
+def request_all(work, settings=None):
+    """Return the request for all images that a work's data set selects."""
+    return build_request(work, settings or {}, list(work.data.select_samples()))
 
 
 def open_rows(run, work, settings=None, *, retry=False, log=print) -> tuple[CurrentRows, Inspector]:
     settings = settings or {}
-    plan = replace(build_plan(work, settings), retries_failed=retry)
+    request = replace(request_all(work, settings), retries_failed=retry)
     code = UserCode(run, settings, ())
     site = LocalSite(Examiner("curves", {**settings, "out": run.out}, work.model, built_work=work))
     inspector = Inspector(run, work, code, read_options(ModelOptions, settings), Sites(site, site))
-    return CurrentRows(StateReader(run), plan, log), inspector
+    return CurrentRows(StateReader(run), request, log), inspector
 
 
-def scan_worklist(run, work, **options):
+def scan_worklist(run, work, **options) -> Worklist:
     rows, inspector = open_rows(run, work, **options)
-    worklist, stamps = rows.find_missing(inspector, work.data.select_samples())
-    worklist.scan(stamps)
-    stamps.save()
-    worklist.wait_for_missing_rows()
-    return worklist
+    rows.drop_invalid(inspector)
+    return Worklist.from_balance(rows.request, rows.subtract(work), work)

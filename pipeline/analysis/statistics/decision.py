@@ -19,7 +19,7 @@ import numpy as np
 import pyarrow as pa
 
 from ...attribution.metrics.direction import Directions, get_direction_sign, is_estimated_measure
-from ...core.system.name_hashes import hash_name
+from ...core.system.name_hashes import draw_sort_key
 from ...errors import UsageError
 from .confidence_sequence import (
     compute_confidence_sequence,
@@ -214,12 +214,6 @@ def shuffle_images(images: Iterable[ImageName], seed: int) -> list[ImageName]:
     Adding further images does not change their relative order.
     """
     return sorted(images, key=lambda image: (draw_sort_key(image, seed), image))
-
-
-def draw_sort_key(image: ImageName, seed: int) -> int:
-    """Hash an image without the name of its dataset, which a folder's only shard has too."""
-    dataset, shard, key = image
-    return hash_name(seed, "" if shard == dataset else shard, key)
 
 
 def decide_from_gains(gain_n: np.ndarray, total: int, *, margin: float, alpha: float) -> Decision:

@@ -103,11 +103,6 @@ class MetricTraits(Traits):
         return bool(self.reads_pixels if self.reads_magnitudes is None else self.reads_magnitudes)
 
     @property
-    def reads_annotations(self) -> bool:
-        """Whether the metric needs more of a sample than the methods do."""
-        return bool(self.members or self.field or self.folder)
-
-    @property
     def uses_curve_masking(self) -> bool:
         """Whether the metric draws a curve, and has no masking of its own for it."""
         own_masking = self.masking or self.insertion_masking or self.deletion_masking

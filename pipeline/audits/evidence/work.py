@@ -193,7 +193,9 @@ class AuditWork(Work):
         prediction, n_classes = yield from session.evaluate_full_image(self.masking, None)
         label = sample.resolve_label(prediction)
         columns |= {"label": label, "prediction": prediction, "target": prediction}
-        _, columns["content"] = yield from self.make_draws(session.view, sample, prediction)
+        _, columns["content"] = yield from self.make_draws(
+            session.view, sample, prediction, self.draws
+        )
         (whole,) = to_readings(session.full_outputs)
         session.classes = (prediction, PREDICTED_CLASS)
         is_multi_label = self.model.output == "sigmoid"

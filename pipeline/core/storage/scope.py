@@ -29,7 +29,6 @@ from .provenance import Provenance, StoredSettings
 from .row_kind import RowKind
 
 LAST_SCOPE_FILE = f"{SCOPE_FOLDER}/last.json"
-GAPS_FILE = f"{SCOPE_FOLDER}/joined-gaps.json"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -120,6 +119,8 @@ class RunView(RunDir):
     outdated: OutdatedRows | None = None
     _whole_paths: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
     """The files that are known to have no hidden row."""
+    remembered: dict[str, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
+    """What readers have derived from the whole view, such as its gaps."""
 
     def read_part(
         self,
@@ -303,16 +304,6 @@ def load_last_scope(directory: Storage, kind: RowKind) -> RowScope | None:
 def was_joined_last(directory: Storage) -> bool:
     """Check whether the last command was a join."""
     return "join" in directory.read_optional_json(LAST_SCOPE_FILE, dict)
-
-
-def list_join_gaps(run: RunDir) -> list[str]:
-    """Return a sentence for each part of the visible rows that has been missing since a join."""
-    record = run.read_optional_json(GAPS_FILE, dict, rebuilt_by="the join of all its directories")
-    gaps: Mapping[str, list[str]] = record.get("gaps", {})
-    if not (isinstance(run, RunView) and run.is_restricted):
-        return list(gaps)
-    shown = {x for entry in run.scope.entries for x in entry.provenance["fingerprints"].values()}
-    return [text for text, affected in gaps.items() if shown.intersection(affected)]
 
 
 def _update_provenance(stored: Mapping[str, Any], requested: Mapping[str, Any]) -> dict[str, Any]:

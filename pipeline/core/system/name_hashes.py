@@ -15,3 +15,9 @@ def hash_name(*parts: object) -> int:
 def hash_names(names: Iterable[tuple[object, ...]]) -> np.ndarray:
     """Return a uint64 array with the 64-bit hash of each name, which is a tuple of its parts."""
     return np.fromiter((hash_name(*name) for name in names), np.uint64)
+
+
+def draw_sort_key(image: tuple[str, ...], seed: int) -> int:
+    """Hash an image without the name of its dataset, which a folder's only shard has too."""
+    dataset, shard, key = image
+    return hash_name(seed, "" if shard == dataset else shard, key)

@@ -7,7 +7,7 @@ from typing import NamedTuple, Self
 import numpy as np
 
 from ...analysis.statistics.means import count_distinct
-from ...core.storage.scope import list_join_gaps
+from ...core.storage.gaps import list_gaps
 from ...core.storage.selections import UsedSelections
 from ...core.system.counts import format_count, join_words
 from ...studies.base.statement import describe_precision, describe_target
@@ -51,7 +51,7 @@ class Subject(NamedTuple):
         all_datasets = {str(key["dataset"]) for key in scored_rows.keys}
         if len(all_datasets) > 1 or not all(map(GENERIC_NAME.fullmatch, all_datasets)):
             images += f" of {join_words([_name_dataset(str(key['dataset'])) for key in keys])}"
-        if list_join_gaps(scored_rows.stored_rows.run):
+        if list_gaps(scored_rows.stored_rows.run):
             images += " (incomplete)"
         attribute, _, value = subset.rpartition(":")
         images += f" whose {attribute} is {value}" if attribute else ""

@@ -8,11 +8,11 @@ from itertools import combinations, product
 from typing import Any
 
 from ...core.storage.joined import JoinedDatasets
+from ...core.storage.selections import Selection
 from ...core.system.counts import format_count
 from ...data import build_dataset
-from ...data.listings import PATH_SETTINGS
+from ...data.listings import PATH_SETTINGS, SELECTION_SETTINGS
 from ...errors import UsageError
-from ...runtime.run.reuse.join_requests import NO_SELECTION, describe_paths, describe_selection
 from ...runtime.run.reuse.stamps import STAMPS_FILE
 from .directories import Directory
 from .index import RowIndex, list_distinct
@@ -20,6 +20,9 @@ from .index import RowIndex, list_distinct
 logger = logging.getLogger(__name__)
 
 Settings = Mapping[str, Any]
+
+NO_SELECTION = dict.fromkeys((*SELECTION_SETTINGS, "split")) | {"only_with_boxes": False}
+"""The values with which the settings that choose samples choose all of them."""
 
 
 def join_datasets(index: RowIndex, plugins: Sequence[str]) -> JoinedDatasets:
@@ -33,7 +36,7 @@ def join_datasets(index: RowIndex, plugins: Sequence[str]) -> JoinedDatasets:
     pairs = []
     for name, datasets in by_name.items():
         selection = {}
-        if len(set(map(describe_selection, datasets))) > 1:
+        if len(set(map(Selection.read, datasets))) > 1:
             selection = NO_SELECTION
         elif len({dataset.get("slice") for dataset in datasets}) > 1:
             selection = {"slice": None}
@@ -96,7 +99,7 @@ def _list_datasets(directory: Directory) -> list[Settings]:
 def _identify_files(directory: Directory) -> frozenset[object]:
     """Pair a directory's paths with the stamps of its shards, which may have been packed anew."""
     stamps = directory.run.read_optional_json(STAMPS_FILE, dict).items() or [None]
-    return frozenset(product(set(map(describe_paths, _list_datasets(directory))), stamps))
+    return frozenset(product(set(map(_describe_paths, _list_datasets(directory))), stamps))
 
 
 def _update(dataset: Settings, changes: Mapping[str, Any]) -> dict[str, Any]:
@@ -110,7 +113,7 @@ def _choose_location(
     """Return the paths at which this machine has all the images, if the directories differ."""
     with_boxes = [dataset for dataset in datasets if dataset.get("boxes")]
     paths_of_boxes = keep_distinct(dataset["boxes"] for dataset in with_boxes)
-    if not images or max(len(set(map(describe_paths, datasets))), len(paths_of_boxes)) == 1:
+    if not images or max(len(set(map(_describe_paths, datasets))), len(paths_of_boxes)) == 1:
         return {}
 
     def get_location(dataset: Settings) -> dict[str, Any]:
@@ -150,3 +153,7 @@ def _list_images(
         return images, dict(zip(data.shard_names(), data.urls(), strict=False))
     except UsageError, OSError:
         return set(), {}
+
+
+def _describe_paths(dataset: Settings) -> str:
+    return json.dumps([dataset.get(name) for name in PATH_SETTINGS])

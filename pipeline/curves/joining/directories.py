@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...core.storage import OutdatedRows, RunDir
+from ...core.storage.gaps import reopen_last_requests
 from ...core.storage.provenance import StoredSettings, keep_distinct_settings
 from ...core.storage.scope import load_last_scope, was_joined_last
 from ...core.storage.trials import read_trials
@@ -20,8 +21,7 @@ from ...data.locations import translate_storage_errors
 from ...data.patterns import NoMatchError, expand_braces, expand_glob, is_glob_pattern
 from ...errors import UsageError
 from ...runtime.config.history import COMMAND_FILE
-from ...runtime.run.reuse.join_requests import load_requests
-from ...runtime.run.reuse.lock import LOCK_DIRECTORY, Lock
+from ...runtime.run.reuse.lock import LOCK_DIRECTORY
 from ...studies.base.description import Describer, ResultDescription, describe_results
 from ...studies.base.differences import compute_identity
 from ...studies.base.registry import load_row_kinds
@@ -41,11 +41,10 @@ class Directory:
     Attributes:
         name: The path or URL for messages.
         location: The same in one spelling, by which the target recognises an earlier source.
-        holder: The process that has not released the lock, if there is one.
         scope: The rows that the last command has requested, if that is known.
         entries: Those of the scope, or none.
         was_joined_last: Whether the last command was a join.
-        join_requests: What the directories of earlier joins were to compute.
+        requests: What its commands and the directories of its joins were to compute.
         order_fingerprints: The fingerprint of the orders, by that of the rows.
         parts: The columns of `INDEX_SCHEMA` for each Parquet file, by its name.
         stored: The distinct metadata of these files.
@@ -57,11 +56,10 @@ class Directory:
         self.location = locate_directory(run)
         # A command may be running. In this order, it never seems finished without all its rows, and
         # the rows of edited code never pass for those of its previous version.
-        self.holder = Lock(run, wait_s=0).describe_holder()
         self.scope = load_last_scope(run, CURVES)
         self.entries = self.scope.entries if self.scope else ()
         self.was_joined_last = was_joined_last(run)
-        self.join_requests = load_requests(run)
+        self.requests = reopen_last_requests(run)
         self.outdated = OutdatedRows(run)
         self.order_fingerprints: dict[str, str] = {}
         columns = [*TEXT_COLUMNS, "order_fingerprint", "value", "status"]

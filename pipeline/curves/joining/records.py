@@ -12,17 +12,15 @@ from ...analysis.report.method_styles import STYLES_FILE_STEM, MethodStyles
 from ...analysis.statistics import replace_table
 from ...core.storage import RowScope, ScopeEntry
 from ...core.storage.joined import JoinedDatasets
+from ...core.storage.requests import KeysByShard
 from ...core.storage.selections import load_coverages, record_coverages
 from ...data.summary import SUMMARY_FILE
 from ...runtime.config import history
-from ...runtime.run.reuse.join_requests import NO_SELECTION
 from ...runtime.sweep.cell_records import load_cell_records, save_cell_records
 from ...runtime.verification import read_last_accepted_settings
-from .datasets import keep_distinct
+from .datasets import NO_SELECTION, keep_distinct
 from .directories import Directory
 from .index import RowIndex, list_distinct
-
-KeysByShard = Mapping[str, pa.Array]
 
 
 def join_scopes(
@@ -71,7 +69,6 @@ def join_commands(index: RowIndex, datasets: JoinedDatasets) -> None:
     documents, summaries = [], []
     for source in index.sources:
         for settings in read_last_accepted_settings(source.run):
-            # `verify` expects a row for each image that these settings select.
             stored, joined = settings["dataset"], dict(datasets.get(settings["dataset"]))
             selection = {x: stored[x] for x in NO_SELECTION if x in stored and x != "slice"}
             documents.append({**settings, "out": run.out, "dataset": joined | selection})

@@ -1,22 +1,24 @@
 """The sequence of a join: read all directories, refuse conflicts, and only then write."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ...core.storage import RunDir
+from ...core.storage.gaps import describe_gaps, find_unfinished
+from ...core.storage.requests import save_requests
 from ...core.storage.writer import recover_staging
+from ...core.system.counts import join_words
 from ...errors import RunError
 from ...runtime.run.errors import translate_write_errors
-from ...runtime.run.reuse.join_requests import describe_gaps, save_requests
 from ...runtime.run.reuse.lock import Lock
 from ..rows import CURVES
 from . import copying, records
 from .datasets import check_image_names, join_datasets
 from .directories import Directory, read_sources
-from .gaps import Gaps
 from .images import ImageVersions
 from .index import RowIndex
 from .methods import MethodVersions, discard_shelved_copies
+from .requests import join_requests
 from .slices import withdraw_renamed_slices
 
 
@@ -95,17 +97,20 @@ def join_runs(
         removed_N = index.mark_copies(kept_N, of_N=copied_N)
         removed_N |= kept_N & index.fingerprint.mark(methods.dropped | renamed)
         replaced = {*methods.shelved, *methods.dropped}
-        gaps = Gaps(index, replaced | renamed)
         if not len(chosen_N):
-            problems = "; ".join(filter(None, map(gaps.problems.get, directories)))
-            raise RunError(f"join: There is nothing to join, because {problems}.")
+            names = join_words([directory.name for directory in directories])
+            raise RunError(
+                f"join: There is nothing to join, because there are no rows yet in {names}."
+            )
+        # A copy of some samples does not answer for the gaps of its source.
+        requests = join_requests(index, replaced | renamed) if samples is None else []
         datasets = join_datasets(index, plugins)
         model_names = copying.name_models(index)
         scope = records.join_scopes(index, datasets, model_names)
 
         # Whatever describes the new rows is written before them, so that any step may be the last.
         with translate_write_errors(out):
-            save_requests(run, gaps.interrupted)
+            save_requests(run, requests)
             scope.save_as_last(run, is_join=True)
             copying.remove_rows(index, removed_N)
             images.save_outdated(copied_N)
@@ -119,13 +124,19 @@ def join_runs(
             records.join_display_names(index)
             copying.copy_rows(index, copied_N, model_names, lock.check, may_link=is_temporary)
             discard_shelved_copies(run)
-            # A copy of some samples does not answer for the gaps of its source.
-            save_requests(run, gaps.requests if samples is None else [])
+            unfinished = {x for _, _, own in find_unfinished(run, requests) for x in own}
+            requests = [
+                replace(x, state="finished")
+                if x.state == "open" and x.fingerprint not in unfinished
+                else x
+                for x in requests
+            ]
+            save_requests(run, requests)
     return JoinResult(
         n_sources=len(directories),
         n_rows=int(chosen_N.sum()),
         n_added=int(copied_N.sum()),
         edited=sorted({index.methods[fingerprint] for fingerprint in replaced}),
-        gaps=list(describe_gaps(gaps.requests)),
-        is_unfinished=any(request.problem for request in gaps.requests),
+        gaps=describe_gaps(run, requests),
+        is_unfinished=bool(unfinished),
     )

@@ -129,9 +129,8 @@ def _evaluate_round(
     """
     methods = {name: settings["methods"][name] for name in method_names}
     dataset = {**settings["dataset"], "slice": f"0/{stride}" if stride > 1 else None}
-    outcome = session.complete(
-        {**settings, "dataset": dataset, "methods": methods}, is_preview=True
-    )
+    session.study.chooses_slices = True
+    outcome = session.complete({**settings, "dataset": dataset, "methods": methods})
     if outcome.error is not None:
         raise outcome.error
     return outcome

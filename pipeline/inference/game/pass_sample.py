@@ -8,6 +8,8 @@ import torch
 from torch import Tensor
 
 from ...models import Model
+from ...models.questions import Question
+from ..answers import attach_question
 from ..engine import Engine
 from ..masking import Masking
 from ..players import View
@@ -17,9 +19,10 @@ from .session import EngineCoroutine, ImageSession
 
 
 class TimedPasses(NamedTuple):
-    """The device time of a run's average pass, and the outputs of each image under each masking."""
+    """The device time of a run's average pass, and the time and the outputs under each masking."""
 
     seconds_per_forward: float
+    seconds_by_masking: dict[Masking, float]
     outputs: list[Outputs]
 
 
@@ -31,6 +34,7 @@ class PassSample:
         views: The images. Each is explained for its predicted class.
         regions_HW: The players of every image.
         forwards: The passes that an image of the run takes under each masking.
+        question: What the model is asked about the images, unless it is a classifier.
 
     Attributes:
         model: The model as it was given.
@@ -43,8 +47,10 @@ class PassSample:
         views: Sequence[View],
         regions_HW: Tensor,
         forwards: Mapping[Masking, float],
+        question: Question | None = None,
     ):
         self.model = model
+        self._question = question
         self._engine = Engine(model, counts_flops=False)
         self._shares = {masking: n / sum(forwards.values()) for masking, n in forwards.items()}
         self._sessions = [ImageSession(model, view, regions_HW, "") for view in views]
@@ -62,16 +68,19 @@ class PassSample:
         """
         self._engine.model = model or self.model
         outputs: list[Outputs] = []
-        seconds_per_forward = 0.0
-        for masking, share in self._shares.items():
+        by_masking = {}
+        for masking in self._shares:
             results = self._run([_evaluate(x, masking, rows_per_image) for x in self._sessions])
             results.sort(key=lambda result: self._sessions.index(result[0]))
             outputs += [own_outputs for _, own_outputs, _ in results]
             seconds = sum(own_seconds for _, _, own_seconds in results)
-            seconds_per_forward += share * seconds / (len(results) * rows_per_image)
-        return TimedPasses(seconds_per_forward, outputs)
+            by_masking[masking] = seconds / (len(results) * rows_per_image)
+        mean_s = sum(share * by_masking[masking] for masking, share in self._shares.items())
+        return TimedPasses(mean_s, by_masking, outputs)
 
     def _run(self, tasks: list[EngineCoroutine]) -> list:
+        if self._question is not None:
+            tasks = [attach_question(self._question, task) for task in tasks]
         return list(self._engine.run(tasks, in_flight=len(tasks)))
 
 

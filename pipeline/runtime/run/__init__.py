@@ -16,7 +16,6 @@ Terms:
     durable: Written to the run directory, so that it survives the death of its worker.
     staged, sealed: A worker first stages rows in small files, and later seals them into a part.
     part: One Parquet file of the results.
-    subwork: The work of one metric under one masking. Other studies have only one.
     variant: The value that distinguishes the rows of one method on one image, such as the
         objective.
 """

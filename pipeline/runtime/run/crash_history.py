@@ -1,12 +1,12 @@
 """Store the images that are suspected of crashing workers, so that the next driver knows them."""
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
 
 from ...core.storage import Storage
 from ...core.system.retry import call_with_retries
 from .reuse.worklist import Worklist
-from .schedule import CrashBisection, Image, Span
+from .schedule import CrashBisection, Image
 
 SUSPECTS_FILE = "suspects.json"
 StoredGroup = tuple[list[Sequence[str]], int]
@@ -44,59 +44,22 @@ class CrashHistory:
         if self._file_exists:
             self.run.remove(self.run.path(SUSPECTS_FILE))
 
-    def extract_suspects(self, spans: Sequence[Span]) -> list[Span]:
+    def extract_suspects(self) -> set[Image]:
         """Move the images that an earlier driver suspected into this run's crash bisection.
 
-        The spans are returned without those images.
+        The result holds these images. Suspects in shards without missing rows stay inherited.
         """
         if not self._inherited:
-            return list(spans)
-        group_numbers = {
-            (shard, key): number
-            for number, (group, _) in enumerate(self._inherited)
-            for shard, key in group
-        }
-        suspected_shards = {shard for shard, _ in group_numbers}
-        groups: list[list[Image]] = [[] for _ in self._inherited]
-        scanned_shards: set[str] = set()
-        remaining: list[Span] = []
-        for span in spans:
-            shard = self.worklist.shards[span.shard].index.shard
-            scanned_shards.add(shard)
-            if shard in suspected_shards:
-                remaining += self._split_at_suspects(span, group_numbers, groups)
-            else:
-                remaining.append(span)
-        for images, (_, n_deaths) in zip(groups, self._inherited, strict=True):
-            self.suspects.add(images, n_deaths)
-        self._forget_shards(scanned_shards)
-        return remaining
-
-    def _split_at_suspects(
-        self, span: Span, group_numbers: Mapping[tuple[str, str], int], groups: list[list[Image]]
-    ) -> Iterator[Span]:
-        """Yield the parts of a span between its suspects, and append each suspect to its group.
-
-        A span is a range of images in one shard. A suspect is an image that may have crashed a
-        worker.
-        """
-        start = span.start
-        for image in span.list_images():
-            number = group_numbers.get(self.worklist.get_shard_and_key(image))
-            if number is None:
-                continue
-            groups[number].append(image)
-            _, position = image
-            if position > start:
-                yield span._replace(start=start, stop=position)
-            start = position + 1
-        if span.stop > start:
-            yield span._replace(start=start)
-
-    def _forget_shards(self, shards: set[str]) -> None:
-        """Remove the inherited suspects in these shards, and the groups that become empty."""
+            return set()
+        images = {self.worklist.get_shard_and_key(image): image for image in self.worklist.images}
+        shards = {shard for shard, _ in images}
+        extracted: set[Image] = set()
         remaining: list[StoredGroup] = []
         for group, n_deaths in self._inherited:
+            suspects = [images[shard, key] for shard, key in group if (shard, key) in images]
+            self.suspects.add(suspects, n_deaths)
+            extracted.update(suspects)
             if samples := [sample for sample in group if sample[0] not in shards]:
                 remaining.append((samples, n_deaths))
         self._inherited = remaining
+        return extracted

@@ -42,7 +42,7 @@ class DecidingMetric(NamedTuple):
         return {**settings, "metrics": metrics, **masking}
 
     def find(self, settings: Settings, parts: Sequence[Settings]) -> int:
-        """Return its index among the settings of a run's subworks, or 0 if it has no rows."""
+        """Return its index among the settings of a run's scorings, or 0 if it has no rows."""
         wanted = [self.name], self.get_curve_masking(settings)
         found = [(list(part["metrics"]), part.get("curve_masking")) for part in parts]
         return found.index(wanted) if wanted in found else 0

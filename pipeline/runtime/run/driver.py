@@ -24,7 +24,7 @@ from .crash_history import CrashHistory
 from .errors import translate_write_errors
 from .requested_gpus import refuse_unusable_gpu
 from .reuse.worklist import Worklist
-from .schedule import ActorReport, CrashBisection, Image, Schedule, Span
+from .schedule import ActorReport, CrashBisection, Image, Schedule
 from .status import ActorStatus, Status
 from .stopping import StopSignal
 from .workers.pool import PoolActor, PoolJob, WorkerDiedError, WorkerPool, describe_worker_error
@@ -64,12 +64,11 @@ class Driver:
 
     Args:
         settings: The complete settings of the run. They are sent to the workers.
-        worklist: The missing rows. Its scan may still be running.
+        worklist: The missing rows, in the order in which they are computed.
         pool: The actors, which hold the model of these settings.
         report_progress: Called with the status of the run several times per second.
         check_lock: Raises an error if this process no longer holds the run directory's lock.
         stop: Its `reason` is set when the run should stop early.
-        take_spans: Removes newly scanned images from the worklist, in the order to compute them.
     """
 
     def __init__(
@@ -80,7 +79,6 @@ class Driver:
         report_progress: Callable[[Status], None],
         check_lock: Callable[[], None],
         stop: StopSignal | EarlyStopping,
-        take_spans: Callable[[Worklist], list[Span]] = Worklist.take_spans,
     ):
         self.settings = settings
         self.worklist = worklist
@@ -88,12 +86,13 @@ class Driver:
         self.report_progress = report_progress
         self.check_lock = check_lock
         self.stop = stop
-        self.take_spans = take_spans
         self.limits = read_options(_FaultLimits, settings["cluster"])
         self.run = RunDir(settings["out"], worklist.work.kind)
         suspects = CrashBisection(self.limits.tries)
         self.schedule = Schedule(suspects, self.limits.image_deadline_s)
         self.crash_history = CrashHistory(self.run, suspects, worklist)
+        for span in worklist.list_spans(self.crash_history.extract_suspects()):
+            self.schedule.add_span(span)
         self._n_abandoned_slots = 0  # Slots that stay empty, because their actors cannot start.
         self._n_consecutive_startup_deaths = 0
         self._has_had_ready_actor = any(member.is_ready for member in pool.members.values())
@@ -106,8 +105,8 @@ class Driver:
 
     @property
     def is_finished(self) -> bool:
-        """Whether all shards were scanned without an error and every image is done or given up."""
-        return self.worklist.is_complete and not self.worklist.spans and self.schedule.is_finished
+        """Whether every image is done or given up."""
+        return self.schedule.is_finished
 
     @property
     def _n_slots(self) -> int:
@@ -136,14 +135,12 @@ class Driver:
 
     def get_status(self) -> Status:
         """Return the current progress of the run and of each actor."""
-        counts = self.worklist.counts
         job = self.pool.job
         actors = [self._get_actor_status(member) for member in self.pool.members.values()]
         return Status(
-            images=counts.missing_images,
-            total_is_known=self.worklist.is_scanned,
+            images=len(self.worklist.images),
             done=self.schedule.done,
-            rows=counts.missing_rows,
+            rows=self.worklist.n_missing_rows,
             rows_done=job.rows,
             failures=dict(job.failures),
             in_flight=sum(actor.in_flight for actor in actors),
@@ -182,12 +179,9 @@ class Driver:
         A search can state only its typical cost. That estimate is therefore averaged with the cost
         of the finished images, in which it has the weight of one image.
         """
-        counts = self.worklist.counts
-        counters = self.pool.job.counters
-        typical_per_image = counts.forwards / max(1, counts.missing_images)
-        total = (
-            counts.missing_images * (typical_per_image + counters.finished) / (1 + counters.images)
-        )
+        n_images, counters = len(self.worklist.images), self.pool.job.counters
+        typical_per_image = self.worklist.n_forwards / max(1, n_images)
+        total = n_images * (typical_per_image + counters.finished) / (1 + counters.images)
         return max(round(total), counters.forwards)
 
     def _find_slowest_image(self) -> tuple[str, float] | None:
@@ -228,7 +222,6 @@ class Driver:
         now = self._clock.read()
         self._last_tick_at = now
         self.check_lock()
-        self._schedule_scanned_images()
         self._check_cluster()
         if self._grace_deadline is None and self.stop.reason is not None:
             self._begin_grace()
@@ -241,12 +234,6 @@ class Driver:
             if member.is_ready and member.pending_call is None:
                 self._send_images(member)
         self.report_progress(self.get_status())
-
-    def _schedule_scanned_images(self) -> None:
-        """Pass the images that the scan has found since the last tick to the schedule."""
-        self.schedule.expects_more_images = not self.worklist.is_scanned
-        for span in self.crash_history.extract_suspects(self.take_spans(self.worklist)):
-            self.schedule.add_span(span)
 
     def _begin_grace(self) -> None:
         """Start the grace period, in which actors finish their images in flight and get no more."""
@@ -264,8 +251,7 @@ class Driver:
     def _fill_actor_slots(self, now: float) -> None:
         """Start actors until all slots are taken, or until more actors would have no work."""
         n_wanted = self._n_slots - self._n_abandoned_slots
-        if not self.schedule.expects_more_images:
-            n_wanted = min(n_wanted, self.schedule.count_needed_actors())
+        n_wanted = min(n_wanted, self.schedule.count_needed_actors())
         if n_wanted > len(self.pool.members):
             self.pool.add_members(n_wanted - len(self.pool.members), now)
         self.schedule.starting_actors = sum(

@@ -75,12 +75,11 @@ class DriverModel:
 
     def check_files(self, work: Work) -> None:
         """Say how files such as heatmaps match the images, and refuse them for a second model."""
-        for subwork in work.subworks:
-            _check_external_files(subwork)
-            for line in subwork.describe_inputs():
-                if line not in self._announced_matches:
-                    self._announced_matches.add(line)
-                    print(redact_secrets(line), flush=True)
+        _check_external_files(work)
+        for line in work.describe_inputs():
+            if line not in self._announced_matches:
+                self._announced_matches.add(line)
+                print(redact_secrets(line), flush=True)
         for files in work.check_model_files():
             if files.summary not in self._announced_matches:
                 self._announced_matches.add(files.summary)
@@ -114,10 +113,10 @@ class DriverModel:
 
 
 def _check_external_files(work: Work) -> None:
-    """Let the players, also those of a method, and the metric match their files with the images."""
+    """Let the players, also those of a method, and the metrics match their files with images."""
     methods = getattr(work, "methods", None)
     owners = [work, *(methods.values() if isinstance(methods, Mapping) else ())]
     players = [getattr(owner, "players", None) for owner in owners]
-    for component in (*players, getattr(work, "metric", None)):
+    for component in (*players, *work.metrics.values()):
         if check := getattr(component, "check_external_files", None):
             check(work.data)

@@ -1,7 +1,6 @@
 """Stop a run early, once a sequential test has decided which of two methods is better.
 
-The test is valid only if the images are computed in random order, so this module also shuffles
-them.
+The test is valid only if the images are computed in random order, as those of a worklist are.
 
 The test ignores all images after the first unfinished one, because the images that finish first are
 not a random sample.
@@ -20,18 +19,15 @@ from ...analysis.statistics.decision import (
     DecisionQuestion,
     PairedResults,
     build_decision_record,
-    draw_sort_key,
     shuffle_images,
 )
-from ...attribution.metrics.direction import get_declared_directions
-from ...core.components.options import Settings, read_options
+from ...core.components.options import read_options
 from ...core.storage import RunDir, parts
 from ...core.storage.writer import iter_staged_paths
 from ...errors import UsageError
-from ...studies.base.work import Work
+from ...studies.base.result import Result, group_by_scoring
 from .deciding_metric import DecidingMetric, choose_deciding_metric
-from .reuse.worklist import Worklist
-from .schedule import Image, Span
+from .request import Request
 from .settings import RunOptions, UntilOptions
 from .stopping import StopSignal
 
@@ -43,45 +39,52 @@ MAX_CHECK_TIME_FRACTION = 0.1
 """The largest fraction of the wall time that may go into reading rows and testing."""
 
 
-def choose_tested_subwork(work: Work, settings: Settings) -> tuple[Work, DecidingMetric]:
-    """Return the subwork whose rows decide, and its metric."""
+def choose_tested_results(request: Request) -> tuple[list[Result], DecidingMetric]:
+    """Return the results of the metric and the masking that decide, and the name of these."""
+    settings = request.settings
     question = read_options(DecisionQuestion, read_options(RunOptions, settings).until or {})
     methods = question.method, question.against
     metric = choose_deciding_metric([settings], methods, question.objective, needs_curve=True)
-    index = metric.find(settings, [subwork.select_settings(settings) for subwork in work.subworks])
-    return work.subworks[index], metric
+    scorings = group_by_scoring(request.results)
+    index = metric.find(settings, [results[0].select_settings(settings) for results in scorings])
+    return scorings[index], metric
 
 
 class EarlyStopping:
     """Tests the durable rows repeatedly on a background thread, and requests a stop once decided.
 
     The driver uses it in place of a `StopSignal`, so it also passes on that signal's requests. The
-    work must compute both methods that `until` names; see `conf/until/never.yaml`.
+    request must have both methods that `until` names; see `conf/until/never.yaml`.
     """
 
-    def __init__(self, run: RunDir, work: Work, until: Settings, stop: StopSignal):
+    def __init__(self, run: RunDir, request: Request, stop: StopSignal):
         self.run = run
         self.stop = stop
-        self.data = work.data
+        until = request.settings["until"]
         self.seed = read_options(UntilOptions, until).seed
         question = read_options(DecisionQuestion, until)
-        directions = get_declared_directions(getattr(work, "metric", None))
-        self.results = PairedResults(
-            question=question, directions=dict.fromkeys(work.fingerprints.values(), directions)
-        )
+        results, self.metric = choose_tested_results(request)
+        directions = {x.fingerprint: x.provenance.get("more_is_better", {}) for x in results}
+        self.results = PairedResults(question=question, directions=directions)
+        rows = {(x.method, variant): x.fingerprint for x in results for variant in x.variants}
         objective = question.objective
         methods = {"method": question.method, "against": question.against}
         for name, method in methods.items():
-            if (method, objective) not in work.expected_rows:
-                computed = ", ".join(f"{key} ({variant})" for key, variant in work.expected_rows)
+            if (method, objective) not in rows:
+                computed = ", ".join(f"{key} ({variant})" for key, variant in rows)
                 raise UsageError(
                     f"until.{name}={method}: This run computes no {objective} rows for that "
                     "method. Add it to methods=, or change until.objective. The run computes "
                     f"{computed}."
                 )
-        self.fingerprints = {work.fingerprints.get(method) for method in methods.values()}
+        self.fingerprints = {rows[method, objective] for method in methods.values()}
         self.decision: Decision | None = None
-        self._image_order: list[tuple[str, ...]] = []
+        images = (
+            (request.dataset, index.shard, key)
+            for index, positions in request.images
+            for key in index.keys.take(positions).to_pylist()
+        )
+        self._image_order = shuffle_images(images, self.seed)
         self._read_files: set[str] = set()
         self._finished = threading.Event()
         self._thread = threading.Thread(target=self._check_until_decided, name="until", daemon=True)
@@ -95,22 +98,6 @@ class EarlyStopping:
     def reason(self) -> str | None:
         """The cause of the stop as a phrase, or None if the run may go on."""
         return "until=decided" if self.is_decided else self.stop.reason
-
-    def take_shuffled_spans(self, worklist: Worklist) -> list[Span]:
-        """Take the images to compute out of a worklist, in the sequential test's random order.
-
-        Each span has one image. The list is empty until the scan has found all images.
-        """
-        if not worklist.is_scanned:
-            return []
-
-        def compute_sort_key(image: Image) -> int:
-            """Return a pseudo-random number that depends only on the seed and the image."""
-            return draw_sort_key((self.data.name, *worklist.get_shard_and_key(image)), self.seed)
-
-        images = [image for span in worklist.take_spans() for image in span.list_images()]
-        images.sort(key=compute_sort_key)
-        return [Span(shard, position, position + 1) for shard, position in images]
 
     def start(self) -> None:
         """Start testing in the background."""
@@ -135,9 +122,6 @@ class EarlyStopping:
 
         Once the decision has a verdict, it never changes.
         """
-        if not self._image_order:
-            images = [(self.data.name, ref.shard, ref.key) for ref in self.data.index()]
-            self._image_order = shuffle_images(images, self.seed)
         self._read_new_rows()
         decision = self.results.decide(self._image_order)
         if self.decision is None or not self.is_decided:

@@ -66,6 +66,12 @@ class Outcome:
         """A line with the number of failed rows and their errors, or "" if no row failed."""
         return format_failure_summary(self.row_counts.failures, self.row_counts.present)
 
+    def raise_early_end(self) -> Outcome:
+        """Raise the error of a run that lacks rows, and otherwise return this outcome."""
+        if self.error is not None:
+            raise self.error
+        return self
+
     def format_summary(self) -> str:
         """Return a line with the computed images and the time, followed by the remarks."""
         images = format_count(self.computed_images, "images")

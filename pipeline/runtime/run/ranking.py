@@ -24,16 +24,12 @@ if TYPE_CHECKING:
     from ...studies.base.work import Work
     from .workers.placement import ActorLayout
 
-MAX_COUNTED_IMAGES = 256
-"""A run with this many images is never tiny, so no further shard is indexed to count them."""
-
 
 def settle_ranking(
     run: RunDir,
     settings: Settings,
     work: Work,
     get_layout: Callable[[], ActorLayout],
-    n_images: int = 0,
 ) -> Choice:
     """Decide in which arithmetic a search for evidence ranks its candidates.
 
@@ -41,8 +37,7 @@ def settle_ranking(
     precision. Otherwise a requested copy is tried, which converts the model and fills the cache.
 
     The caller must hold the lock, and `work` has the model on the CPU. `get_layout` is called only
-    before a trial. `n_images` counts the images of the whole command, if `work` has only some of
-    them. The message of the result is empty if there is nothing to tell.
+    before a trial. The message of the result is empty if there is nothing to tell.
     """
     options = read_options(ModelOptions, settings)
     requested = options.engine.ranking
@@ -54,7 +49,7 @@ def settle_ranking(
             message = f"Candidates are ranked in {precision}, as in the stored rows."
             return Choice(precision, message)
 
-    if requested == "auto" and not _is_run_worth_a_fast_copy(work, n_images):
+    if requested == "auto" and not _is_run_worth_a_fast_copy(work):
         return Choice("fp32", "")
     if requested == "auto" and "fp32" in stored:
         return Choice(
@@ -92,14 +87,7 @@ def _drops_tokens(masking: Settings | None) -> bool:
     return str((masking or {}).get("_target_")).endswith(".TokenDrop")
 
 
-def _is_run_worth_a_fast_copy(work: Work, n_images: int) -> bool:
-    """Return whether a run computes enough to repay converting its model to int8 or 16 bits."""
-    if work.data.slice is not None and not n_images:  # All slices must make the same choice.
-        n_images = work.data.count_selected()
-    n_counted = 0
-    for _, positions in work.data.select_samples():
-        n_counted += len(positions)
-        if max(n_counted, n_images) >= MAX_COUNTED_IMAGES:
-            break
-    n_forwards = max(n_counted, n_images) * work.estimate_forwards(work.expected_rows, ())
+def _is_run_worth_a_fast_copy(work: Work) -> bool:
+    """Return whether all slices of a run compute enough to repay converting its model."""
+    n_forwards = work.data.count_selected() * work.estimate_forwards(work.expected_rows, ())
     return is_worth_a_copy(work.model, n_forwards)

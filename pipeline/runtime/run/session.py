@@ -1,16 +1,14 @@
 """One run from its lock to its last row, and the state that consecutive runs share."""
 
-import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import wait
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from ...core.components.options import Settings, read_options
-from ...core.components.user_code.debugging import skip_breakpoints
 from ...core.storage import RowScope, RunDir
 from ...core.system.garbage import freeze_existing_objects
 from ...data import build_dataset
@@ -20,15 +18,13 @@ from ...studies.base import registry
 from .driver_model import DriverModel
 from .errors import translate_write_errors
 from .outcome import Outcome, merge_outcomes
-from .plan import Plan, PlannedSubwork, build_plan
-from .preview import Preview
+from .request import Request, build_request
 from .reuse.current_rows import CurrentRows
-from .reuse.fingerprint_cache import compute_cache_key, load_cached_plan, save_cached_plan
-from .reuse.join_requests import record_completed_run
+from .reuse.fingerprint_cache import compute_cache_key, load_cached_request, save_cached_request
 from .reuse.locked_directory import LockedDirectory, SettingsRecorder
-from .reuse.row_counts import RowCounts, RowRequest, count_rows
+from .reuse.row_counts import RowCounts, count_rows
 from .reuse.staleness import record_removed_shards
-from .reuse.worklist import ShardSelection, Worklist, select_samples
+from .reuse.worklist import Worklist
 from .session_display import SessionDisplay, describe_missing_rows
 from .settings import RunOptions
 from .speed_advice import SpeedAdvisor
@@ -44,9 +40,10 @@ if TYPE_CHECKING:
     from .reuse.inspection import Inspector
     from .user_code.examination_sites import Sites
     from .workers.placement import ActorLayout
+    from .workers.pool import WorkerPool
 
-SCAN_WAIT_S = 0.5
-"""The wait for the scan before the totals are announced. Most datasets are indexed by then."""
+PREVIEW_IMAGES = 8
+MIN_IMAGES_FOR_PREVIEW = 3 * PREVIEW_IMAGES
 RAY_HEAD_START_S = 3.0
 """The longest wait for Ray before the driver loads its model. Ray normally starts in a second."""
 
@@ -58,33 +55,48 @@ class StudyRuns:
     The options and callbacks are the arguments of `RunSession` with the same names.
 
     Attributes:
+        chooses_slices: Whether the command itself sets `dataset.slice`, which is then not shown.
         outcomes: The outcomes of the runs that computed anything or ended early.
-        requests_by_out: The rows that the runs have requested, by run directory.
+        requests_by_out: The requests of the runs, by run directory.
     """
 
     name: str
     record: SettingsRecorder = lambda *_: None
     record_scope: bool = False
-    on_worklist: Callable[[Worklist], None] | None = None
-    on_scope: Callable[[RowScope], None] | None = None
-    images: int = 0
+    announces_work: bool = False
+    chooses_slices: bool = False
     outcomes: list[Outcome] = field(default_factory=list)
-    requests_by_out: dict[str, list[RowRequest]] = field(default_factory=dict)
+    requests_by_out: dict[str, list[Request]] = field(default_factory=dict)
 
     def open_directory(self, out: str) -> RunDir:
         """Open the run directory `out` for reading and writing this study's kind of rows."""
         return RunDir(out, registry.load_row_kind(self.name))
 
 
-class _Run(NamedTuple):
-    """The inputs of one call of `RunSession.complete`."""
+@dataclass
+class Run:
+    """A recorded request with what a session needs to complete it. `open_run` returns it.
 
-    settings: Settings
+    Attributes:
+        rows: Keeps the stored rows in line with the request.
+        inspector: It is None if the run is known to be finished, so that no model is loaded.
+        computed: The outcome of each time that workers have computed images for the run.
+    """
+
     options: RunOptions
     directory: RunDir
     cell_name: str
     study: StudyRuns
-    is_preview: bool
+    rows: CurrentRows
+    inspector: Inspector | None = None
+    cache_key: str | None = None
+    early_stopping: EarlyStopping | None = None
+    computed: list[Outcome] = field(default_factory=list)
+
+    @property
+    def request(self) -> Request:
+        """The results and the images that the run asks for."""
+        return self.rows.request
 
 
 def run_study(
@@ -115,7 +127,12 @@ def run_study(
         listen_for_stop(settings) as stop,
         RunSession(study, stop, record=record, advises=advises) as session,
     ):
-        return session.complete_after_preview(settings, None, further_runs)
+        outcomes = [session.complete(run).raise_early_end() for run in (settings, *further_runs)]
+        if not further_runs:
+            return outcomes[0]
+        entries = tuple(entry for outcome in outcomes for entry in outcome.scope.entries)
+        total = session.compute_total_outcome()
+        return replace(total, max_failed=outcomes[0].max_failed, scope=RowScope(entries))
 
 
 class RunSession(ExitStack):
@@ -129,9 +146,7 @@ class RunSession(ExitStack):
         stop: Reports a request to stop.
         record: Called with the settings of each run once they have passed all checks.
         cells: The expected number of runs, for the progress display.
-        on_worklist: Announces the work of each run, in place of the default message.
-        images: The number of images of all runs together, if the first run has only some of them.
-        on_scope: Called with the requested rows of each run when it ends, even with an error.
+        announces_work: Whether the caller says what a run will compute, in place of the session.
         record_scope: Whether the runs become the directory's last command, which `rows=last` shows.
         advises: Whether a long run names the settings that would shorten it.
 
@@ -148,14 +163,12 @@ class RunSession(ExitStack):
         *,
         record: SettingsRecorder,
         cells: int = 1,
-        on_worklist: Callable[[Worklist], None] | None = None,
-        images: int = 0,
-        on_scope: Callable[[RowScope], None] | None = None,
+        announces_work: bool = False,
         record_scope: bool = True,
         advises: bool = False,
     ):
         super().__init__()
-        self.study = StudyRuns(study, record, record_scope, on_worklist, on_scope, images)
+        self.study = StudyRuns(study, record, record_scope, announces_work)
         self.stop = stop
         self._has_had_user_code = False
         self.first_images: Collection[tuple[str, str]] = ()
@@ -168,47 +181,42 @@ class RunSession(ExitStack):
         self._directory_stack = self.enter_context(ExitStack())
         self._workers = self.enter_context(WorkerCache(self.model.load))
 
-    @property
-    def scope(self) -> RowScope:
-        """The rows that the runs have requested in the directory that is locked."""
-        return self._locked.scope if self._locked_out else RowScope()
-
     def complete(
-        self,
-        settings: Settings,
-        name: str = "",
-        study: StudyRuns | None = None,
-        *,
-        is_preview: bool = False,
+        self, settings: Settings, name: str = "", study: StudyRuns | None = None
     ) -> Outcome:
         """Do one run: compute the requested rows that the run directory does not hold yet.
-
-        If an earlier run with the same settings left all rows, this returns without loading the
-        model. Otherwise it checks the settings against the model, locks the run directory, finds
-        the missing rows, lets the workers compute them, and counts the stored rows.
-        `is_preview` says that the command has chosen a slice, and that more images follow.
 
         Raises:
             UsageError: If the settings cannot work. This is raised before any image is computed.
             RunError: If the work cannot continue, or a stop was requested before it began.
+        """
+        run = self.open_run(settings, name, study)
+        return self.compute(run, self.find_missing(run))
+
+    def open_run(self, settings: Settings, name: str = "", study: StudyRuns | None = None) -> Run:
+        """Choose the images and the results, check them, and record the request under the lock.
+
+        If an earlier run with the same settings has left all rows, the model is not loaded.
         """
         self.stop.raise_before_work()
         self._display.begin_run()
         options = read_options(RunOptions, settings)
         study = study or self.study
         directory = study.open_directory(options.out)
-        run = _Run(settings, options, directory, name, study, is_preview)
         code = UserCode(directory, settings, options.plugins)
+        cache_key = compute_cache_key(directory.kind.stored_name, settings)
+        with translate_write_errors(directory.out):
+            cached = load_cached_request(directory, cache_key)
+            has_parts = bool(directory.list_parts())
+        data = build_dataset(settings) if cached else None
+        if (
+            cached
+            and data
+            and (rows := self._open_finished_rows(directory, cached, settings, data))
+        ):
+            return self._record(Run(options, directory, name, study, rows), data)
 
-        cache_key = compute_cache_key(run.directory.kind.stored_name, settings)
-        with translate_write_errors(run.directory.out):
-            cached = load_cached_plan(run.directory, cache_key)
-            has_parts = bool(run.directory.list_parts())
-        if cached and (outcome := self._conclude_if_already_complete(run, cached)):
-            return outcome
-
-        needs_worker = bool(cached) or not has_parts or code.needs_worker()
-        if options.uses_embedded_ray and needs_worker:
+        if options.uses_embedded_ray and (cached or not has_parts or code.needs_worker()):
             # The first worker loads the model while the driver checks its own copy. Ray gets a head
             # start, because two threads that import modules at the same time block each other.
             wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
@@ -216,25 +224,61 @@ class RunSession(ExitStack):
         from .reuse.inspection import Inspector  # It imports PyTorch.
 
         with self.stop.interrupt_preparation():
-            run, work, sites, selections = self._build_checked_work(run)
+            work, request, sites = self._build_request(study, settings)
             self.model.check_labels(settings, work)
-            self._try_own_code(run, work, code, sites)
-        statement = _format_statement(run, work)
-        self._record_run(run, work.subworks, work.data, statement)
-        unranked = work
-        if run.study.name in registry.STUDIES_WITH_FAST_COPY:
-            run, work = self._settle_ranking(run, work)
-        if work is not unranked:
-            sites = self._open_sites(run, work)
-        plan = code.add_versions(build_plan(work, run.settings), run.settings, work)
+            self._try_own_code(directory, request.settings, work, code, sites)
+        if study.name in registry.STUDIES_WITH_FAST_COPY:
+            work, request = self._settle_ranking(directory, work, request)
+            sites = self._open_sites(study, request.settings, work)
+        rows = self._open_rows(directory, code.add_versions(request, work))
         inspector = Inspector(directory, work, code, options, sites)
-        outcome = self._complete_work(run, self._open_rows(run, plan), inspector, selections)
-        if outcome.failure is None:
-            save_cached_plan(run.directory, cache_key, replace(plan, statement=statement))
-        return outcome
+        run = Run(options, directory, name, study, rows, inspector, cache_key)
+        if options.stops_early:
+            from .early_stopping import EarlyStopping
+
+            run.early_stopping = EarlyStopping(directory, run.request, self.stop)
+        return self._record(run, work.data)
+
+    def find_missing(self, run: Run) -> Worklist:
+        """Drop the stored rows that are no longer valid, and list the images that lack rows."""
+        work = run.inspector.work if run.inspector else None
+        if run.inspector:
+            run.rows.drop_invalid(run.inspector)
+        worklist = Worklist.from_balance(run.request, run.rows.subtract(work), work)
+        if not worklist.images:
+            n_rows = worklist.n_requested_rows
+            self._display.announce_rows(
+                f"{run.directory.out}: {n_rows} of {n_rows} rows are there; nothing to compute"
+            )
+            self._display.show_progress(Status(images=0), run.cell_name)
+        elif run.early_stopping is None:
+            return worklist.shuffle(0, self.first_images)
+        elif run.early_stopping.update_decision().verdict is None:
+            return worklist.shuffle(run.early_stopping.seed, is_exact=True)
+        return replace(worklist, images=[])
+
+    def compute(
+        self, run: Run, worklist: Worklist, preview: Callable[[], object] | None = None
+    ) -> Outcome:
+        """Let the workers compute and write the rows of a worklist, and count the stored rows.
+
+        In a new directory, `preview` is called once a few of many images are finished. A stop
+        during the computation is returned as the outcome's `error`, and other errors are raised.
+        """
+        if worklist.images:
+            has_preview = len(worklist.images) >= MIN_IMAGES_FOR_PREVIEW and not run.early_stopping
+            pool = self._start_workers(run, worklist)
+            if preview and has_preview and not run.directory.list_parts():
+                first, worklist = worklist.split(PREVIEW_IMAGES)
+                self._drive(run, first, pool, run.request.n_images)
+                if self.stop.reason is None:
+                    preview()
+            if self.stop.reason is None or not run.computed:
+                self._drive(run, worklist, pool)
+        return self._conclude(run)
 
     def check(self, settings: Settings) -> Work:
-        """Run the tests with which `complete` begins, except for the check against the labels.
+        """Run the tests with which `open_run` begins, except for the check against the labels.
 
         All code runs in this process, and nothing is written.
         """
@@ -246,11 +290,10 @@ class RunSession(ExitStack):
         options = read_options(RunOptions, settings)
         directory = self.study.open_directory(options.out)
         code = UserCode(directory, settings, options.plugins)
-        run = _Run(settings, options, directory, "", self.study, is_preview=False)
-        run, work, sites, _ = self._build_checked_work(run)
+        work, request, sites = self._build_request(self.study, settings)
         if choose_local_device(options) != "cpu":  # A run leaves this to its worker.
             work.check_settings()
-        code.run_trials(self.model.open_trials(directory), run.settings, work, sites)
+        code.run_trials(self.model.open_trials(directory), request.settings, work, sites)
         return work
 
     def complete_step(
@@ -276,23 +319,6 @@ class RunSession(ExitStack):
         if outcome.failure_summary:
             _log(outcome.failure_summary)
         return outcome
-
-    def complete_after_preview(
-        self, settings: Settings, preview: Preview | None, further_runs: Sequence[Settings] = ()
-    ) -> Outcome:
-        """Complete the preview of a run, if there is one, then the run, and then further runs.
-
-        The caller must check the `failure` of the combined outcome. An early end raises `RunError`.
-        """
-        if preview is not None:
-            _raise_early_end(self.complete(preview.settings, is_preview=True))
-            preview.on_done()
-        outcomes = [_raise_early_end(self.complete(run)) for run in (settings, *further_runs)]
-        if preview is None and not further_runs:
-            return outcomes[0]
-        entries = tuple(entry for outcome in outcomes for entry in outcome.scope.entries)
-        total = self.compute_total_outcome()
-        return replace(total, max_failed=outcomes[0].max_failed, scope=RowScope(entries))
 
     def load_model(self, settings: Settings) -> Model:
         """Load the model before the first run, for a caller whose other settings depend on it.
@@ -326,337 +352,207 @@ class RunSession(ExitStack):
     def compute_total_outcome(self) -> Outcome:
         """Return the combined outcome of all runs so far, counting a shared row only once."""
         counts_by_out = (
-            count_rows(self.study.open_directory(out), *requests)
+            count_rows(self.study.open_directory(out), requests)
             for out, requests in self.study.requests_by_out.items()
         )
         return merge_outcomes(self.study.outcomes, sum(counts_by_out, RowCounts()))
 
-    def _build_checked_work(self, run: _Run) -> tuple[_Run, Work, Sites, Iterable[ShardSelection]]:
-        """Build the work of a run, and test its settings, its files and its assumptions."""
-        from ...preflight.assumptions import check_assumptions  # It imports PyTorch.
+    def _build_request(self, study: StudyRuns, settings: Settings) -> tuple[Work, Request, Sites]:
+        """Load the model, and build the work of a run and its checked request."""
+        from .checks import build_checked_request  # It imports PyTorch.
 
-        model = self.model.load(run.settings)
-        work = registry.build_work(run.study.name, run.settings, model=model)
-        dataset_settings = run.options.dataset
+        work = registry.build_work(study.name, settings, model=self.model.load(settings))
         if (level := work.data.class_level) is not None:
             # The recorded settings must give the same labels to commands that load no model.
-            recorded = {**dataset_settings, "class_level": level}
-            run = run._replace(settings={**run.settings, "dataset": recorded})
-        sites = self._open_sites(run, work)
-        _check_settings(run, work, sites)
-        selections = select_samples(work, dataset_settings)
-        self.model.check_files(work)
-        if run.study.name == registry.MAIN_STUDY:
-            check_assumptions(work)
-        return run, work, sites, selections
+            settings = {**settings, "dataset": {**settings["dataset"], "class_level": level}}
+        sites = self._open_sites(study, settings, work)
+        return work, build_checked_request(work, settings, sites, self.model), sites
 
-    def _open_sites(self, run: _Run, work: Work) -> Sites:
+    def _open_sites(self, study: StudyRuns, settings: Settings, work: Work) -> Sites:
         """Decide where the user's code is tried. Nothing is started or called yet.
 
         A worker also answers for later runs without such code, because it keeps any patch.
         """
         from .user_code.examination_sites import LocalSite, Sites
-        from .user_code.examiner import iter_placed_subjects
         from .workers.local_pool import choose_local_device
         from .workers.worker_site import WorkerSite
 
-        is_in_process = run.options.is_in_process
-        device = choose_local_device(run.options) if is_in_process else "cpu"
-        local = LocalSite(self.model.open_examiner(run.settings, work, device), is_in_process)
-        subjects = iter_placed_subjects(run.settings, work)
-        self._has_had_user_code |= any(subject.role != "network" for _, subject in subjects)
-        if is_in_process or not self._has_had_user_code:
+        options = read_options(RunOptions, settings)
+        device = choose_local_device(options) if options.is_in_process else "cpu"
+        local = LocalSite(self.model.open_examiner(settings, work, device), options.is_in_process)
+        subjects = work.iter_trial_subjects(settings)
+        self._has_had_user_code |= any(subject.role != "network" for subject in subjects)
+        if options.is_in_process or not self._has_had_user_code:
             return Sites(functions=local, network=local)
-        wait_for_pool = partial(self._workers.wait_for_pool, run.settings)
-        return Sites(WorkerSite(run.study.name, run.settings, wait_for_pool, self.stop), local)
+        wait_for_pool = partial(self._wait_for_pool, settings)
+        return Sites(WorkerSite(study.name, settings, wait_for_pool, self.stop), local)
 
-    def _try_own_code(self, run: _Run, work: Work, code: UserCode, sites: Sites) -> None:
-        """Run the user's code on one image, and then lock the run directory."""
-        trials = self.model.open_trials(run.directory)
-        code.run_trials(trials, run.settings, work, sites)
-        self.lock_run_directory(run.settings)
-        if trials.forget_overtaken():
-            code.run_trials(trials, run.settings, work, sites)
+    def _wait_for_pool(self, settings: Settings) -> WorkerPool:
+        """Return the workers once Ray is connected. A signal ends the wait."""
+        with self.stop.interrupt_preparation():
+            pool = self._workers.wait_for_pool(settings)
+        self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
+        return pool
 
-    def _record_run(
-        self, run: _Run, subworks: Sequence[Work | PlannedSubwork], data: Shards, statement: str
+    def _try_own_code(
+        self, directory: RunDir, settings: Settings, work: Work, code: UserCode, sites: Sites
     ) -> None:
-        """Lock the run directory, store the checked settings, and say what the run assumes."""
-        subwork_settings = [subwork.select_settings(run.settings) for subwork in subworks]
-        self.lock_run_directory(run.settings)
-        is_helper = not run.study.record_scope
-        self._locked.record_settings(subwork_settings, run.study.record, is_helper=is_helper)
-        if statement:
-            self._locked.announce_images(run.options, data, is_preview=run.is_preview)
-            self._display.announce_statement(statement, is_preview=run.is_preview)
-        else:
-            self._locked.announce_dataset(run.options, data, is_helper=is_helper)
+        """Run the user's code on one image, and then lock the run directory."""
+        trials = self.model.open_trials(directory)
+        code.run_trials(trials, settings, work, sites)
+        self.lock_run_directory(settings)
+        if trials.forget_overtaken():
+            code.run_trials(trials, settings, work, sites)
 
-    def _open_rows(self, run: _Run, plan: Plan) -> CurrentRows:
-        """Pair a plan with the locked run directory."""
-        plan = replace(
-            plan,
-            retries_failed=run.options.retry == "failed",
-            follows_user_code=self._has_had_user_code,
-        )
-        return CurrentRows(self._locked.open_reader(run.directory), plan, _log)
-
-    def _conclude_if_already_complete(self, run: _Run, plan: Plan) -> Outcome | None:
-        """Return the outcome of a run that has nothing to do, or None if it may have work.
-
-        The plan comes from the cache, so this needs no model. It locks the run directory.
-        """
-        data = build_dataset(run.settings)
-        if data.list_open_class_levels():  # Only the model can choose among them.
-            return None
-        if plan.split_stamp and plan.split_stamp != stamp_split(data):
-            return None
-        selections = list(data.select_samples())
-        self.lock_run_directory(run.settings)
-        if (counts := self._open_rows(run, plan).count_if_finished(selections)) is None:
-            return None
-        self._record_run(run, plan.subworks, data, plan.statement)
-        self._announce_nothing_to_compute(run, counts.present)
-        record_removed_shards(run.directory, data, run.options.dataset)
-        scope = self._remember_request(run, plan, selections)
-        record_completed_run(run.directory, scope.entries)
-        return Outcome(
-            scope=scope,
-            images=sum(len(positions) for _, positions in selections),
-            row_counts=counts,
-            fingerprints=plan.named_fingerprints,
-            max_failed=run.options.max_failed,
-        )
-
-    def _settle_ranking(self, run: _Run, work: Work) -> tuple[_Run, Work]:
-        """Return the run and its work with `engine.ranking` replaced by the chosen precision."""
+    def _settle_ranking(
+        self, directory: RunDir, work: Work, request: Request
+    ) -> tuple[Work, Request]:
+        """Return the work and its request with the chosen precision as `engine.ranking`."""
         from .ranking import replace_ranking, settle_ranking
 
         def get_layout() -> ActorLayout:
-            """Return the planned workers once Ray is connected."""
-            layout = self._workers.wait_for_pool(run.settings).layout
-            self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
-            return layout
+            return self._wait_for_pool(request.settings).layout
 
-        with translate_write_errors(run.directory.out):
-            choice = settle_ranking(run.directory, run.settings, work, get_layout, run.study.images)
+        with translate_write_errors(directory.out):
+            choice = settle_ranking(directory, request.settings, work, get_layout)
         if choice.message and choice.precision != self.model.announced_ranking:
             _log(choice.message)
             self.model.announced_ranking = choice.precision
-        settings = replace_ranking(run.settings, choice.precision)
+        settings = replace_ranking(request.settings, choice.precision)
         if choice.precision != work.model.ranking:
-            work = registry.build_work(run.study.name, settings, model=work.model)
-        return run._replace(settings=settings), work
+            work = registry.build_work(work.kind.study, settings, model=work.model)
+        return work, build_request(work, settings, request.images)
 
-    def _complete_work(
-        self,
-        run: _Run,
-        rows: CurrentRows,
-        inspector: Inspector,
-        selections: Iterable[ShardSelection],
-    ) -> Outcome:
-        """Find the missing rows in the locked run directory, compute them, and count the result.
+    def _open_rows(self, directory: RunDir, request: Request) -> CurrentRows:
+        """Pair a request with the locked run directory."""
+        request = replace(
+            request,
+            retries_failed=read_options(RunOptions, request.settings).retry == "failed",
+            follows_user_code=self._has_had_user_code,
+        )
+        return CurrentRows(self._locked.open_reader(directory), request, _log)
 
-        Nothing is computed if no row is missing, or if early stopping already has a verdict. A stop
-        during the computation is returned as the outcome's `error`, and other errors are raised.
-        """
-        early_stopping = self._build_early_stopping(run, inspector.work)
-        worklist, stamps = rows.find_missing(inspector, selections)
-        record_removed_shards(run.directory, inspector.work.data, run.options.dataset)
-        scan = threading.Thread(target=worklist.scan, args=(stamps,), name="index", daemon=True)
-        scan.start()
-
-        computed = Outcome()
-        try:
-            if not worklist.wait_for_missing_rows():
-                self._announce_nothing_to_compute(run, worklist.counts.rows)
-            elif early_stopping is None or early_stopping.update_decision().verdict is None:
-                scan.join(timeout=SCAN_WAIT_S)
-                computed = self._compute_missing_rows(run, worklist, early_stopping)
-        finally:
-            # The scan writes stamps, which it must not do once the next run has released this lock.
-            worklist.is_cancelled = True
-            scanned = [(shard.index, shard.positions) for shard in worklist.shards]
-            scope = self._remember_request(run, rows.plan, scanned)
-        with translate_write_errors(run.directory.out):
-            stamps.save()
-        if computed.patches:
-            rows.refuse_patches(computed.patches)
-        # The rows that the new ones replace are kept if the run was stopped without a verdict.
-        is_finished = computed.error is None or bool(early_stopping and early_stopping.is_decided)
-        known = self.model.recomputed_fingerprints.setdefault(run.study.name, {})
-        rows.drop_replaced(inspector, known, is_finished=is_finished)
-        computed = replace(computed, scope=scope)
-        return self._conclude(run, rows.plan, worklist, computed, early_stopping)
-
-    def _build_early_stopping(self, run: _Run, work: Work) -> EarlyStopping | None:
-        """Return the sequential test that the `until` settings request, or None without one."""
-        if not run.options.stops_early:
+    def _open_finished_rows(
+        self, directory: RunDir, cached: Request, settings: Settings, data: Shards
+    ) -> CurrentRows | None:
+        """Return the rows of a cached request, unless it may have work. This takes the lock."""
+        if data.list_open_class_levels():  # Only the model can choose among them.
             return None
-        from .early_stopping import EarlyStopping, choose_tested_subwork
+        if cached.split_stamp and cached.split_stamp != stamp_split(data):
+            return None
+        request = replace(cached, settings=settings, images=list(data.select_samples()))
+        self.lock_run_directory(settings)
+        rows = self._open_rows(directory, request)
+        return rows if rows.is_finished() else None
 
-        subwork, metric = choose_tested_subwork(work, run.settings)
-        if len(work.subworks) > 1:
-            _log(f"Early stopping decides by the metric {metric}.")
-        return EarlyStopping(run.directory, subwork, run.options.until or {}, self.stop)
+    def _record(self, run: Run, data: Shards) -> Run:
+        """Record a run's request in the locked directory, and say what the run assumes."""
+        request, study = run.request, run.study
+        self._locked.record_request(run.directory, request, study.record)
+        study.requests_by_out.setdefault(run.directory.out, []).append(request)
+        if request.statement:
+            self._locked.announce_images(run.options, data, is_preview=study.chooses_slices)
+            self._display.announce_statement(request.statement, is_preview=study.chooses_slices)
+        else:
+            self._locked.announce_dataset(run.options, data, is_helper=not study.record_scope)
+        if run.early_stopping and len(request.scope.entries) > 1:
+            _log(f"Early stopping decides by the metric {run.early_stopping.metric}.")
+        record_removed_shards(run.directory, data, run.options.dataset)
+        return run
 
-    def _compute_missing_rows(
-        self, run: _Run, worklist: Worklist, early_stopping: EarlyStopping | None
-    ) -> Outcome:
-        """Let the workers compute a worklist. The outcome has an error if they were stopped.
-
-        `RunError` is raised instead if the stop came before the workers began. Errors of the
-        cluster and of the workers that end the run are raised too.
-        """
+    def _start_workers(self, run: Run, worklist: Worklist) -> WorkerPool:
+        """Announce the work, and fit the workers to it. A stop until then raises `RunError`."""
         from ...inference.engine.memory import release_freed_memory
-        from .driver import Driver
-        from .workers.gpu_usage import describe_gpu_usage
         from .workers.workload import describe_workload
 
-        started_at = time.monotonic()
-        if run.study.on_worklist:
-            run.study.on_worklist(worklist)
-        else:
+        options, settings = run.options, run.request.settings
+        if not run.study.announces_work:
             self._display.announce_rows(
-                describe_missing_rows(run.options.out, worklist, self._display.unit)
+                describe_missing_rows(options.out, worklist, self._display.unit)
             )
-        if not run.options.is_in_process:
+        if not options.is_in_process:
             release_freed_memory()  # From now on, only other processes run the model.
-        pool = self._workers.wait_for_pool(run.settings)
-        self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
         self.stop.raise_before_work()
+        pool = self._wait_for_pool(settings)
         if self._advisor is not None:  # The first worker still has its GPU to itself.
-            self._advisor.advise(run.settings, worklist, pool, run.study.images)
-        shares_gpus = pool.layout.uses_gpus and not run.options.is_in_process
-        if workload := describe_workload(worklist, run.study.images, on_gpu=shares_gpus):
+            self._advisor.advise(settings, worklist, pool)
+        shares_gpus = pool.layout.uses_gpus and not options.is_in_process
+        if workload := describe_workload(worklist, on_gpu=shares_gpus):
             pool.fit_layout(workload)
-        self._display.open_progress(run.options.out, run.study.name, pool.layout.describe())
+        self._display.open_progress(options.out, run.study.name, pool.layout.describe())
+        if run.early_stopping is not None:
+            run.early_stopping.start()
+        return pool
 
-        stop = early_stopping or self.stop
-        take_spans = Worklist.take_spans
-        if self.first_images:
-            take_spans = partial(Worklist.take_spans_in_order, first_images=self.first_images)
-        if early_stopping is not None:
-            early_stopping.start()
-            take_spans = early_stopping.take_shuffled_spans
-        show_progress = partial(
-            self._display.show_progress, cell_name=run.cell_name, total_images=run.study.images
-        )
-        driver = Driver(
-            run.settings, worklist, pool, show_progress, self._locked.lock.check, stop, take_spans
-        )
+    def _drive(self, run: Run, worklist: Worklist, pool: WorkerPool, n_shown: int = 0) -> None:
+        """Hand the images of a worklist to the workers, until all are done or the run is stopped.
+
+        The progress of a preview is shown as a part of `n_shown` images.
+        """
+        from .driver import Driver
+        from .workers.gpu_usage import describe_gpu_usage
+
+        started_at = time.monotonic()
+        self._display.carry_over()
+        show = partial(self._display.show_progress, cell_name=run.cell_name, total_images=n_shown)
+        stop = run.early_stopping or self.stop
+        driver = Driver(run.request.settings, worklist, pool, show, self._locked.lock.check, stop)
         with freeze_existing_objects():
             driver.evaluate()
-        usage = describe_gpu_usage(pool.job.closing_reports, pool.layout.fitting_workers_per_gpu)
-
-        error = None
-        if not driver.is_finished:
-            counts = worklist.counts
-            n_done = counts.images - counts.missing_images + driver.schedule.done
-            error = self.stop.build_error(
-                f"The run was stopped by {stop.reason}. {n_done} of "
-                f"{max(counts.images, run.study.images)} {self._display.unit} are done and saved. "
-                "Run the same command again to compute the rest."
+        reports = pool.job.closing_reports
+        usage = describe_gpu_usage(reports, pool.layout.fitting_workers_per_gpu)
+        run.computed.append(
+            Outcome(
+                computed_images=driver.schedule.done,
+                computed_rows=pool.job.rows,
+                counters=pool.job.counters,
+                seconds=time.monotonic() - started_at,
+                remarks=[usage] if usage else [],
+                patches=sorted({name for report in reports for name in report.patches}),
             )
-        return Outcome(
-            computed_images=driver.schedule.done,
-            computed_rows=pool.job.rows,
-            counters=pool.job.counters,
-            seconds=time.monotonic() - started_at,
-            remarks=[usage] if usage else [],
-            patches=sorted({name for x in pool.job.closing_reports for name in x.patches}),
-            error=error,
         )
 
-    def _conclude(
-        self,
-        run: _Run,
-        plan: Plan,
-        worklist: Worklist,
-        computed: Outcome,
-        early_stopping: EarlyStopping | None,
-    ) -> Outcome:
-        """Count the stored rows, and build the final outcome.
+    def _conclude(self, run: Run) -> Outcome:
+        """Drop what the new rows replace, count the stored rows, and record a finished request.
 
         An incomplete run is reported in the outcome's `error`, which is not raised.
         """
-        # The rows of shards that were not scanned are not counted as expected, so equal counts
-        # prove nothing unless the scan was complete.
-        is_fully_scanned = worklist.is_complete
-        selections = [(shard.index, shard.positions) for shard in worklist.shards]
+        request, early_stopping = run.request, run.early_stopping
+        if patches := sorted({name for outcome in run.computed for name in outcome.patches}):
+            run.rows.refuse_patches(patches)
+        balance = run.rows.subtract()
+        counts = count_rows(run.directory, [request], balance)
         is_decided = early_stopping is not None and early_stopping.is_decided
-        with translate_write_errors(run.directory.out):
-            counts = count_rows(run.directory, (plan, selections))
-        has_all_rows = is_fully_scanned and counts.present == counts.expected
-        is_complete = is_decided or has_all_rows
-        if is_complete:
-            record_completed_run(run.directory, computed.scope.entries)
-        remarks = list(computed.remarks)
-        if early_stopping is not None:
-            remarks.append(early_stopping.finish().format_text())
+        error = None if is_decided else counts.missing_rows_error
+        if error and self.stop.reason:
+            n_done = request.n_images - sum(x.missing_nW.any(1).sum() for x in balance.shards)
+            error = self.stop.build_error(
+                f"The run was stopped by {self.stop.reason}. {n_done} of {request.n_images} "
+                f"{self._display.unit} are done and saved. Run the same command again to compute "
+                "the rest."
+            )
+        if run.inspector:
+            known = self.model.recomputed_fingerprints.setdefault(run.study.name, {})
+            run.rows.drop_replaced(run.inspector, known, is_finished=error is None)
+        if error is None:
+            state = "decided" if counts.missing_rows_error else "finished"
+            self._locked.record_state(run.directory, request, state)
+        outcome = merge_outcomes(run.computed, counts)
+        verdict = [early_stopping.finish().format_text()] if early_stopping else []
         outcome = replace(
-            computed,
-            images=worklist.counts.images,
-            remarks=remarks,
-            row_counts=counts,
-            fingerprints=plan.named_fingerprints,
+            outcome,
+            scope=request.scope,
+            images=request.n_images,
+            remarks=[*outcome.remarks, *verdict],
+            fingerprints=request.named_fingerprints,
             max_failed=run.options.max_failed,
-            error=None if is_complete else computed.error or counts.missing_rows_error,
+            error=error,
         )
-        if computed.computed_images or computed.error:
+        if outcome.computed_images or error:
             run.study.outcomes.append(outcome)
+        if outcome.failure is None:
+            save_cached_request(run.directory, run.cache_key, request)
         return outcome
-
-    def _remember_request(
-        self, run: _Run, plan: Plan, selections: list[ShardSelection]
-    ) -> RowScope:
-        """Store which rows a run has requested, and return them as its scope."""
-        run.study.requests_by_out.setdefault(run.directory.out, []).append((plan, selections))
-        scope = self._locked.add_request(plan, selections, run.settings)
-        if run.study.on_scope:
-            run.study.on_scope(scope)
-        return scope
-
-    def _announce_nothing_to_compute(self, run: _Run, n_rows: int) -> None:
-        """Print that all rows are stored, and count the run as finished in the progress display."""
-        self._display.announce_rows(
-            f"{run.directory.out}: {n_rows} of {n_rows} rows are there; nothing to compute"
-        )
-        self._display.show_progress(Status(images=0), run.cell_name, run.study.images)
-
-
-def _raise_early_end(outcome: Outcome) -> Outcome:
-    """Return the outcome of a run that has stored all its rows, and otherwise raise its error."""
-    if outcome.error is not None:
-        raise outcome.error
-    return outcome
-
-
-def _format_statement(run: _Run, work: Work) -> str:
-    """Return the lines on the model, its input and the masking. Only the main job has them."""
-    from ...studies.base.statement import state_work
-
-    is_main_job = run.study.name == registry.MAIN_STUDY
-    return state_work(run.settings, work).format_text() if is_main_job else ""
-
-
-def _check_settings(run: _Run, work: Work, sites: Sites) -> None:
-    """Try the settings on the CPU, unless that calls a plugin's method or this process has a GPU.
-
-    A worker with a GPU tries them in any case.
-    """
-    from .user_code.examiner import Examiner, iter_placed_subjects
-    from .workers.local_pool import choose_local_device
-
-    if run.options.is_in_process:
-        # The caller's own function may remember its first network, which must be the worker's.
-        if choose_local_device(run.options) == "cpu":
-            work.check_settings()
-    elif any(subject.is_plugin for _, subject in iter_placed_subjects(run.settings, work)):
-        sites.functions.ask(Examiner.check_settings, "the methods")
-    else:
-        with skip_breakpoints():
-            work.check_settings()
 
 
 def _log(message: str) -> None:

@@ -56,8 +56,12 @@ class SessionDisplay:
             self.unit, self._stage = "images", ""
 
     def begin_run(self) -> None:
-        """Count everything so far as the progress of earlier runs."""
+        """Count one more cell of a sweep as begun."""
         self._pending_cells = max(0, self._pending_cells - 1)
+        self.carry_over()
+
+    def carry_over(self) -> None:
+        """Count everything so far as the progress of earlier images."""
         self._status_before_run = self._status
 
     def announce_rows(self, message: str) -> None:
@@ -87,7 +91,7 @@ class SessionDisplay:
                 progress.is_step, progress.printed_at = True, self._printed_at
             self._progress = self._progress_stack.enter_context(progress)
 
-    def show_progress(self, status: Status, cell_name: str, total_images: int) -> None:
+    def show_progress(self, status: Status, cell_name: str, total_images: int = 0) -> None:
         """Display the progress of the current run together with that of the earlier runs."""
         if cell_name or self._pending_cells or self._status_before_run.images:
             status = status.add_previous(
@@ -100,9 +104,6 @@ class SessionDisplay:
 
 def describe_missing_rows(out: str, worklist: Worklist, unit: str) -> str:
     """Say how many rows are stored and how many will be computed."""
-    counts = worklist.counts
-    stored = f"{counts.rows - counts.missing_rows} of {counts.rows} rows are there"
-    rows = format_count(counts.missing_rows, "rows")
-    missing = f"computing {rows} of {format_count(counts.missing_images, unit)}"
-    note = "" if worklist.is_scanned else " (shards are still being indexed)"
-    return f"{out}: {stored}; {missing}{note}"
+    n_rows, n_missing = worklist.n_requested_rows, worklist.n_missing_rows
+    missing = f"{format_count(n_missing, 'rows')} of {format_count(len(worklist.images), unit)}"
+    return f"{out}: {n_rows - n_missing} of {n_rows} rows are there; computing {missing}"

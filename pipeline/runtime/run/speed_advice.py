@@ -13,7 +13,6 @@ from .stopping import StopSignal
 from .workers.pool import WorkerPool, describe_worker_error
 from .workers.speed_trial import request_trial
 from .workers.worker_cache import build_model_key
-from .workers.workload import estimate_missing_images
 
 if TYPE_CHECKING:
     from ...inference.game.precision_trial import PrecisionTrial
@@ -39,16 +38,12 @@ class SpeedAdvisor:
         self._has_named_saving = False
         self._tried_models: set[str] = set()
 
-    def advise(
-        self, settings: Settings, worklist: Worklist, pool: WorkerPool, min_images: int
-    ) -> None:
-        """Print the advice for a run. A preview gives the images of its run as `min_images`."""
-        counts, work = worklist.counts, worklist.work
-        n_images = max(estimate_missing_images(worklist), min_images)
-        n_forwards = self._n_runs * n_images * counts.forwards / counts.missing_images
-        lease = next(worklist.build_leases(list(worklist.spans)), None)
-        if n_forwards < LONG_RUN_FORWARDS or lease is None:
+    def advise(self, settings: Settings, worklist: Worklist, pool: WorkerPool) -> None:
+        """Print the advice for a run that has images to compute."""
+        work, n_forwards = worklist.work, self._n_runs * worklist.n_forwards
+        if n_forwards < LONG_RUN_FORWARDS:
             return
+        lease = next(worklist.build_leases(worklist.list_spans()))
         forecast = build_forecast(work, lease.missing_rows, list(lease.orders))
         if forecast is None:
             return

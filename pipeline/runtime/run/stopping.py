@@ -65,6 +65,8 @@ class StopSignal:
         """
         was_preparing, self._is_preparing = self._is_preparing, True
         try:
+            if self._signal_name is not None:
+                self.raise_before_work()
             yield
         except KeyboardInterrupt:
             self.raise_before_work()

@@ -1,11 +1,9 @@
-"""Check that a run directory contains exactly the rows that its settings request.
+"""Check that a run directory contains exactly the rows that its commands have requested.
 
-Each result file stores the settings that produced it, so every evaluation with at least one row is
-known. `<out>/config.yaml` adds the settings of the latest command. No model is loaded, because the
-fingerprints are taken from the result files.
+No model is loaded, because the recorded requests hold the fingerprints and the images.
 
 - `survey` reads each result file completely and counts its rows.
-- `expectations` derives the rows that should exist.
+- `expectations` reads the requests.
 - `row_check` compares the existing rows with the expected rows.
 - `default_directory` checks before a run that the stored rows belong to the same images.
 """

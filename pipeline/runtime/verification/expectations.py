@@ -1,27 +1,36 @@
-"""Derive the rows that a run should contain from the settings that it stores."""
+"""Read what a run directory has been asked for: its recorded settings, and all its requests."""
 
 import json
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import cache, partial
 from typing import Any
 
 import yaml
 
-from ...core.components.run_settings import select_row_settings
 from ...core.storage import RunDir, Storage
+from ...core.storage.joined import JoinedDatasets
 from ...core.storage.provenance import StoredSettings, keep_distinct_settings
+from ...core.storage.requests import (
+    WHOLE,
+    KeysByShard,
+    RequestedResult,
+    list_requested,
+    list_stored_results,
+    load_requests,
+)
+from ...core.storage.scope import RowScope, load_last_scope
 from ...core.system.error_messages import format_one_line
-from ...data import get_dataset_fingerprint_settings
+from ...data import build_dataset
+from ...data.listings import PATH_SETTINGS
 from ...errors import UsageError
+from ...migrations.requests import guess_variants
 from ...migrations.settings import upgrade_settings
-from ...studies.base import get_study_name, list_method_names
-from .survey import PartSurvey, RowKey
-
-SEPARATELY_COMPARED_SETTINGS = ("methods", "findings")
+from ...studies.base import get_study_name
+from .survey import PartSurvey
 
 Settings = Mapping[str, Any]
-DatasetRequest = tuple[Settings, set[RowKey]]
-"""The settings of a dataset, and the rows that each of its samples should have."""
 
 
 def read_last_accepted_settings(run: RunDir) -> list[Settings]:
@@ -54,50 +63,42 @@ def read_recorded_settings(run: Storage) -> list[Settings]:
         ) from None
 
 
-def collect_expected_rows(
-    surveys: Sequence[PartSurvey], accepted: Sequence[Settings]
-) -> tuple[dict[RowKey, str], list[DatasetRequest]]:
-    """Return the method's name for each requested row key, and the request for each dataset.
+def collect_requests(
+    run: RunDir, surveys: Sequence[PartSurvey], plugins: Sequence[str]
+) -> list[RequestedResult]:
+    """List the requests of the last command and of all stored results, each with its images.
 
-    A row is requested by the settings of any result file, or by those of the latest command, which
-    are `accepted`.
+    Where an earlier release has not recorded the images, they are those that its settings select.
     """
     variants_by_fingerprint: dict[str, set[Any]] = defaultdict(set)
-    for survey in surveys:
-        for fingerprint, variant in survey.row_counts:
-            variants_by_fingerprint[fingerprint].add(variant)
+    for fingerprint, variant in (row_key for survey in surveys for row_key in survey.row_counts):
+        variants_by_fingerprint[fingerprint].add(variant)
     distinct = keep_distinct_settings(stored for survey in surveys for stored in survey.settings)
     stored_settings = list(filter(_is_valid, distinct))
-    inferred = [_infer_settings(config, stored_settings) for config in accepted]
+    last = list_requested(load_last_scope(run, run.kind) or RowScope())
+    wanted = {x for stored in stored_settings for x in stored.fingerprints.values()}
+    wanted |= {request.fingerprint for request in last}
+    requests = [x for x in load_requests(run) if x.images is not None and x.fingerprint in wanted]
+    slots = {request.slot for request in requests}
+    select_images = cache(partial(_select_images, run, JoinedDatasets.load(run), plugins))
+    for stored in stored_settings:
+        for result in list_stored_results(stored):
+            if slots.isdisjoint([result.slot, (*result.subject, WHOLE)]):
+                variants = result.variants or guess_variants(
+                    result.fingerprint, variants_by_fingerprint
+                )
+                images = select_images(json.dumps(stored.dataset, sort_keys=True))
+                requests.append(replace(result, variants=variants, images=images))
+    return requests
 
-    method_names: dict[RowKey, str] = {}
-    requests: dict[str, DatasetRequest] = {}
-    for stored in (*stored_settings, *inferred):
-        dataset = stored.dataset
-        _, row_keys = requests.setdefault(json.dumps(dataset, sort_keys=True), (dataset, set()))
-        for method, variant in _list_requested_rows(stored, variants_by_fingerprint):
-            row_key = (stored.fingerprints[method], variant)
-            method_names[row_key] = method
-            row_keys.add(row_key)
-    return method_names, list(requests.values())
 
-
-def _list_requested_rows(
-    stored: StoredSettings, variants_by_fingerprint: Mapping[str, set[Any]]
-) -> Sequence[Sequence[Any]]:
-    """Return the (method, variant) pairs that some metadata requests for each image.
-
-    If it lists only fingerprints, a method expects the variants that its rows have, or all
-    variants of the run if it has no rows.
-    """
-    if stored.wanted is not None:
-        return stored.wanted
-    all_variants = set().union(*variants_by_fingerprint.values()) or {None}
-    return [
-        (method, variant)
-        for method, fingerprint in stored.fingerprints.items()
-        for variant in sorted(variants_by_fingerprint.get(fingerprint) or all_variants, key=str)
-    ]
+def _select_images(
+    run: RunDir, joined: JoinedDatasets, plugins: Sequence[str], dataset_json: str
+) -> KeysByShard:
+    """List the images that some stored settings of a dataset select today."""
+    dataset = _relocate_key_list(_relocate_joined(json.loads(dataset_json), joined, plugins), run)
+    selections = build_dataset({"dataset": dataset, "plugins": plugins}).select_samples()
+    return {index.shard: index.keys.take(positions) for index, positions in selections}
 
 
 def _is_valid(stored: StoredSettings) -> bool:
@@ -110,47 +111,22 @@ def _is_valid(stored: StoredSettings) -> bool:
     )
 
 
-def _infer_settings(config: Settings, stored_settings: Sequence[StoredSettings]) -> StoredSettings:
-    """Pair settings with the fingerprints of matching files, or else with placeholders."""
-    fingerprints = {
-        method: _find_fingerprint(method, config, stored_settings) or f"{method}, not computed yet"
-        for method in list_method_names(config)
+def _relocate_joined(dataset: Settings, joined: JoinedDatasets, plugins: Sequence[str]) -> Settings:
+    """Use the paths that a join has chosen, if those of another machine cannot be opened here."""
+    paths = {
+        name: x for name, x in joined.get(dataset).items() if name in (*PATH_SETTINGS, "boxes")
     }
-    return StoredSettings(dataset=config["dataset"], fingerprints=fingerprints)
+    if (relocated := {**dataset, **paths}) != dataset:
+        try:
+            next(build_dataset({"dataset": dataset, "plugins": plugins}).select_samples(), None)
+        except UsageError:
+            return relocated
+    return dataset
 
 
-def _find_fingerprint(
-    method: str, config: Settings, stored_settings: Sequence[StoredSettings]
-) -> str | None:
-    """Return a method's fingerprint from a file with the same settings, newest schema first."""
-    wanted = _select_fingerprinted(config)
-    for stored in sorted(stored_settings, key=lambda x: x.schema_version, reverse=True):
-        if (
-            method in stored.fingerprints
-            and _are_compatible(stored.methods.get(method), config.get("methods", {}).get(method))
-            and _are_compatible(_select_fingerprinted(stored.command_settings), wanted)
-        ):
-            return stored.fingerprints[method]
-    return None
-
-
-def _select_fingerprinted(config: Settings) -> dict[str, Any]:
-    """Return the settings, other than the methods, that fingerprints depend on."""
-    row_settings = select_row_settings(config).items()
-    selected = {key: x for key, x in row_settings if key not in SEPARATELY_COMPARED_SETTINGS}
-    selected["dataset"] = get_dataset_fingerprint_settings(config["dataset"])
-    for metric in config.get("metrics", {}).values():  # Each has one, whose name does not matter.
-        selected["metrics"] = metric
-    if model := config.get("model"):  # Both values of `output` give the same rows.
-        selected["model"] = {**model, "output": model.get("output") or "softmax"}
-    selected["engine"] = {"precision": config.get("engine", {}).get("precision")}
-    # Orders from another run are identified by their fingerprints, not by that run's location.
-    selected["orders"] = (config.get("orders") or {}).get("fingerprints")
-    return selected
-
-
-def _are_compatible(first: Any, second: Any) -> bool:
-    """Return whether nested settings agree on the keys that both have. A new key may be absent."""
-    if isinstance(first, Mapping) and isinstance(second, Mapping):
-        return all(_are_compatible(first[key], second[key]) for key in first.keys() & second.keys())
-    return first == second
+def _relocate_key_list(dataset: Settings, run: RunDir) -> Settings:
+    """Point `dataset.keys` at the run's current location if it is a key list in `findings/`."""
+    relative_path = "/".join(str(dataset.get("keys")).split("/")[-2:])
+    if relative_path.startswith("findings/") and run.fs.exists(run.path(relative_path)):
+        return {**dataset, "keys": run.location(relative_path)}
+    return dataset

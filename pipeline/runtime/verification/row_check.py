@@ -4,29 +4,19 @@ The shape suffix n stands for the samples of a shard, W for the requested row ke
 rows of a file.
 """
 
-from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import groupby
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...core.storage import CommittedIndex, OutdatedRows, RunDir
-from ...core.storage.committed import ShardRowStatus
-from ...core.storage.joined import JoinedDatasets
-from ...core.storage.scope import load_last_scope
+from ...core.storage.balance import ShardBalance, list_row_types, subtract_stored_rows
+from ...core.storage.requests import KeysByShard
 from ...core.system.counts import format_count
-from ...data import build_dataset
-from ...data.listings import PATH_SETTINGS
-from ...errors import UsageError
-from .expectations import (
-    DatasetRequest,
-    Settings,
-    collect_expected_rows,
-    read_last_accepted_settings,
-)
+from .expectations import collect_requests
 from .survey import PartSurvey, RowKey, survey_part
 
 MAX_EXAMPLES = 10
@@ -86,83 +76,34 @@ class RowCheck:
 def verify_run(run: RunDir, plugins: Sequence[str] = ()) -> RowCheck:
     """Check a run for missing, duplicate, failed, foreign and unreadable rows.
 
-    This reads every byte of every result file and lists the samples of every dataset.
+    This reads every byte of every result file.
     """
     surveys = run.map_part_paths(lambda path: survey_part(run, path))
-    method_names, requests = collect_expected_rows(surveys, read_last_accepted_settings(run))
-    joined = JoinedDatasets.load(run)
-    requests = [
-        (_relocate_key_list(_relocate_joined(dataset, joined, plugins), run), row_keys)
-        for dataset, row_keys in requests
-    ]
+    recorded = collect_requests(run, surveys, plugins)
+    requests = [request for request in recorded if request.state != "superseded"]
+    method_names = {(x.fingerprint, variant): x.method for x in recorded for variant in x.variants}
     readable_parts = [survey.name for survey in surveys if not survey.read_error]
-    committed = CommittedIndex.read(run, list(method_names), part_names=readable_parts)
+    committed = CommittedIndex.read(run, list_row_types(requests), part_names=readable_parts)
+    balance = subtract_stored_rows(run, requests, committed)
 
     check = RowCheck(run.kind.folder)
-    keys_by_shard = {}
-    for shard, keys, requested_nW in _iter_shard_requests(requests, list(method_names), plugins):
-        status = committed.get_shard_status(shard, keys)
-        _check_shard(check, shard, keys, requested_nW, status, method_names)
-        keys_by_shard[shard] = keys
-    _check_unknown_samples(check, run, readable_parts, keys_by_shard, method_names)
+    row_names = [f"{method_names[row_type]} {row_type[1]}" for row_type in balance.row_types]
+    for shard in balance.shards:
+        _check_shard(check, shard, row_names)
+    keys_by_shard = {shard.shard: shard.keys for shard in balance.shards}
+    earlier_keys = [x.images for x in recorded if x.images and x.state == "superseded"]
+    _check_unknown_samples(check, run, readable_parts, keys_by_shard, earlier_keys, method_names)
     _check_surveys(check, surveys, method_names)
     _check_other_files(check, run)
     return check
 
 
-def _relocate_joined(dataset: Settings, joined: JoinedDatasets, plugins: Sequence[str]) -> Settings:
-    """Use the paths that a join has chosen, if those of another machine cannot be opened here."""
-    paths = {
-        name: x for name, x in joined.get(dataset).items() if name in (*PATH_SETTINGS, "boxes")
-    }
-    if (relocated := {**dataset, **paths}) != dataset:
-        try:
-            next(build_dataset({"dataset": dataset, "plugins": plugins}).select_samples(), None)
-        except UsageError:
-            return relocated
-    return dataset
-
-
-def _relocate_key_list(dataset: Settings, run: RunDir) -> Settings:
-    """Point `dataset.keys` at the run's current location if it is a key list in `findings/`."""
-    relative_path = "/".join(str(dataset.get("keys")).split("/")[-2:])
-    if relative_path.startswith("findings/") and run.fs.exists(run.path(relative_path)):
-        return {**dataset, "keys": run.location(relative_path)}
-    return dataset
-
-
-def _iter_shard_requests(
-    requests: Sequence[DatasetRequest], row_keys: Sequence[RowKey], plugins: Sequence[str]
-) -> Iterator[tuple[str, pa.Array, np.ndarray]]:
-    """Yield each shard's name, sample keys, and an (n, W) mask of all requested rows."""
-    requests_by_shard: dict[str, list[tuple[pa.Array, np.ndarray]]] = defaultdict(list)
-    for dataset, requested_row_keys in requests:
-        requested_W = np.array([row_key in requested_row_keys for row_key in row_keys], bool)
-        refs = build_dataset({"dataset": dataset, "plugins": plugins}).index()
-        for shard, shard_refs in groupby(refs, key=lambda ref: ref.shard):
-            keys = pa.array([ref.key for ref in shard_refs], pa.string())
-            requests_by_shard[shard].append((keys, requested_W))
-    for shard, shard_requests in requests_by_shard.items():
-        all_keys = pc.unique(pa.chunked_array([keys for keys, _ in shard_requests], pa.string()))
-        requested_nW = np.zeros((len(all_keys), len(row_keys)), bool)
-        for keys, requested_W in shard_requests:
-            requested_nW[np.asarray(pc.index_in(keys, value_set=all_keys))] |= requested_W
-        yield shard, all_keys, requested_nW
-
-
-def _check_shard(
-    check: RowCheck,
-    shard: str,
-    keys: pa.Array,
-    requested_nW: np.ndarray,
-    status: ShardRowStatus,
-    method_names: Mapping[RowKey, str],
-) -> None:
+def _check_shard(check: RowCheck, balance: ShardBalance, row_names: Sequence[str]) -> None:
     """Add the expected, missing, duplicate and failed rows of one shard to `check`."""
+    shard, keys, requested_nW, status = balance
     check.expected += int(requested_nW.sum())
-    row_names = [f"{method} {variant}" for (_, variant), method in method_names.items()]
     for tally, counts_nW in (
-        (check.missing, requested_nW & (status.row_counts_nW == 0)),
+        (check.missing, balance.missing_nW),
         (check.duplicate, np.maximum(status.row_counts_nW - 1, 0)),
         (check.failed, status.failed_nW),
     ):
@@ -176,17 +117,16 @@ def _check_unknown_samples(
     check: RowCheck,
     run: RunDir,
     part_names: Sequence[str],
-    keys_by_shard: Mapping[str, pa.Array],
+    keys_by_shard: KeysByShard,
+    earlier_keys: Sequence[KeysByShard],
     method_names: Mapping[RowKey, str],
 ) -> None:
-    """Add to `check` the stale rows, and the foreign rows of samples that are in no dataset.
+    """Add to `check` the stale rows, and the foreign rows of samples that no request has.
 
-    The row of such a sample is stale if a run has noticed its removal, or if the last command still
+    The row of such a sample is stale if a run has noticed its removal, or if an earlier request
     had the sample.
     """
     outdated = OutdatedRows(run)
-    last_scope = load_last_scope(run, run.kind)
-    last_keys = [entry.keys_by_shard for entry in last_scope.entries] if last_scope else []
     columns = ["dataset", *run.kind.identity_columns]
 
     def mark_samples(table: pa.Table, keys: Mapping[str, pa.Array]) -> np.ndarray:
@@ -204,7 +144,7 @@ def _check_unknown_samples(
         if is_current_R.all() and not outdated:
             return counts
         was_current_R = np.zeros(len(table), bool)
-        for keys in last_keys:
+        for keys in earlier_keys:
             was_current_R |= mark_samples(table, keys)
         rows = zip(*(table[name].to_pylist() for name in columns), strict=True)
         for position, (dataset, shard, key, fingerprint, variant) in enumerate(rows):

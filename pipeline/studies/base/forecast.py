@@ -1,6 +1,6 @@
 """What a study can tell about the cost of a run before it starts."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
@@ -16,7 +16,7 @@ class Forecast(Protocol):
         """Name a setting that would save many forward passes, or return an empty text."""
         ...
 
-    def divide_forwards(self) -> dict[Masking, float]:
+    def divide_forwards(self) -> Mapping[Masking, float]:
         """Divide the image's estimated forward passes among the maskings that they run under."""
         ...
 

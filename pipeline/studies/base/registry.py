@@ -105,7 +105,7 @@ def build_forecast(work: Work, requested: RequestedRows, known: RequestedRows) -
     """Return the forecast for an image's rows and stored orders. Only the main job has one."""
     if work.kind.study != "curves":
         return None
-    return _import_study_module("curves", "estimates").CurvesForecast(work, requested, known)
+    return _import_study_module("curves", "forecast").CurvesForecast(work, requested, known)
 
 
 def get_study_name(settings: Mapping[str, Any]) -> str:

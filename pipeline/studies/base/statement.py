@@ -20,6 +20,7 @@ from ...core.storage.provenance import StoredSettings
 from ...core.system.counts import join_words
 from ...core.system.fact_lines import format_assumption, format_block
 from .description import Describer, ResultDescription
+from .result import group_by_scoring
 from .work.provenance import build_provenance
 
 if TYPE_CHECKING:
@@ -109,10 +110,15 @@ class Statement:
 def state_work(settings: Mapping[str, Any], work: Work) -> Statement:
     """Collect the facts of a run that has no rows yet, from the metadata that these will get."""
     describer, results = Describer(settings.get("plugins", ())), []
-    for subwork in work.subworks:
-        stored = StoredSettings.parse(build_provenance(settings, subwork))
-        for name, method in getattr(subwork, "methods", {}).items():
-            results.append(NamedResult(describer.describe(stored, name), subwork.names, method))
+    provenance = build_provenance(settings, work)
+    parts = provenance.get("parts", [provenance])
+    methods = getattr(work, "methods", {})
+    for part, own in zip(parts, group_by_scoring(work.list_results()), strict=True):
+        stored = StoredSettings.parse(part)
+        for result in own:
+            columns = work.build_row("", "", result.key, None)
+            description = describer.describe(stored, result.method)
+            results.append(NamedResult(description, columns, methods[result.method]))
     return state_results(results, work.classes.names)
 
 

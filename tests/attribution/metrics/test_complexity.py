@@ -17,11 +17,11 @@ from pixel_quorum.attribution.metrics.complexity import (
     compute_gini_index,
 )
 from pixel_quorum.attribution.metrics.direction import get_direction_sign, get_measure_name
-from pixel_quorum.curves.dry_run import run_dry_run
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.game import build_toy_game, drive_coroutine
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.inference.players.patch_grid import PatchGrid
+from tests.support.one_image import try_components
 
 
 def measure_complexity(scores: list[float], measure: str) -> float:
@@ -60,7 +60,7 @@ def test_higher_sparseness_and_lower_entropy_are_better():
 
 def test_orders_without_scores_are_refused_before_any_work(tiny_model):
     settings = {
-        "maskings": {"masking": Zero()},
+        "masking": Zero(),
         "metric": Complexity(),
         "target": "prediction",
     }
@@ -69,8 +69,8 @@ def test_orders_without_scores_are_refused_before_any_work(tiny_model):
     with pytest.raises(
         UsageError, match=r"metrics: .* sparseness needs scores, but random_0 ranks"
     ):
-        run_dry_run(tiny_model, regions_HW, methods=methods, **settings)
-    run_dry_run(tiny_model, regions_HW, methods={"saliency": Saliency()}, **settings)
+        try_components(tiny_model, regions_HW, methods=methods, **settings)
+    try_components(tiny_model, regions_HW, methods={"saliency": Saliency()}, **settings)
     x_BCHW = torch.randn(1, 3, *tiny_model.input_hw)
     with pytest.raises(UsageError, match="this order has none"):
         explain(tiny_model, x_BCHW, method=Random(), grid=2, metric="entropy")

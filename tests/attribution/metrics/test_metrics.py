@@ -31,7 +31,6 @@ from pixel_quorum.attribution.metrics.pixel_steps import PixelSteps, assign_pixe
 from pixel_quorum.attribution.metrics.regions import Regions
 from pixel_quorum.attribution.metrics.sanity import Sanity, shuffle_model_weights
 from pixel_quorum.attribution.metrics.srg import Srg
-from pixel_quorum.curves.dry_run import run_dry_run
 from pixel_quorum.data import Sample
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.game import Objective, build_toy_game, drive_coroutine
@@ -48,6 +47,7 @@ from pixel_quorum.inference.players import (
 from pixel_quorum.inference.players.bounding_boxes import rasterise_boxes
 from pixel_quorum.inference.players.patch_grid import PatchGrid
 from tests.support.files import encode
+from tests.support.one_image import try_components
 
 WEIGHTS = torch.tensor([0.5, -1.0, 2.0, 0.25])
 ORDER = [2, 0, 3, 1]
@@ -367,10 +367,10 @@ def test_each_metric_declares_direction_of_value_and_aucs(metric, value_signs, a
 
 
 def test_dry_run_of_box_metric_needs_no_boxes(tiny_model):
-    run_dry_run(
+    try_components(
         tiny_model,
         PatchGrid(grid=2).cut(*tiny_model.input_hw),
-        maskings={"masking": Zero()},
+        masking=Zero(),
         methods={"random": Random()},
         metric=Boxes(),
         target="prediction",
@@ -386,10 +386,10 @@ class ConstantHeatmap(Saliency):
 
 def test_dry_run_accepts_constant_heatmap(tiny_model):
     """The dry run's image is blank, so a constant heatmap is valid, also from a nested method."""
-    run_dry_run(
+    try_components(
         tiny_model,
         PatchGrid(grid=2).cut(*tiny_model.input_hw),
-        maskings={"masking": Zero()},
+        masking=Zero(),
         methods={"flat": ConstantHeatmap(), "within": LibraGrad(method=ConstantHeatmap())},
         metric=Regions(),
         target="prediction",

@@ -160,21 +160,21 @@ def test_the_verdict_is_stored_before_the_first_image_gets_its_evidence(monkeypa
 
 @pytest.mark.usefixtures("audited_project")
 def test_the_misclassified_images_are_handed_to_the_workers_first(monkeypatch):
-    compute_rows, keys = RunSession._compute_missing_rows, []
+    compute, keys = RunSession.compute, []
 
-    def record_order(session, run, worklist, early_stopping):
+    def record_order(session, run, worklist, preview=None):
         if run.study.name != "audit":
-            return compute_rows(session, run, worklist, early_stopping)
-        while not worklist.is_scanned:
-            worklist.wait_for_missing_rows()
-        spans = worklist.take_spans_in_order(session.first_images)
-        keys.extend(lease.ref.key for lease in worklist.build_leases(spans))
+            return compute(session, run, worklist)
+        keys.extend(worklist.get_shard_and_key(image)[1] for image in worklist.images)
         raise RunError("The run was stopped.")
 
-    monkeypatch.setattr(RunSession, "_compute_missing_rows", record_order)
+    monkeypatch.setattr(RunSession, "compute", record_order)
     with pytest.raises(RunError):
         audit("model.kwargs.grass=20", *QUICK, with_evidence=True)
-    assert keys[:8] == [f"dog/{n:03}" for n in range(40, 48)] and len(set(keys)) == len(keys) == 100
+    assert (
+        sorted(keys[:8]) == [f"dog/{n:03}" for n in range(40, 48)]
+        and len(set(keys)) == len(keys) == 100
+    )
 
 
 def test_without_the_search_the_verdict_still_gives_the_accuracy():

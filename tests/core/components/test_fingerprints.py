@@ -12,7 +12,7 @@ from pixel_quorum.attribution.metrics.regions import Regions
 from pixel_quorum.attribution.scores.target import Target
 from pixel_quorum.attribution.searches.greedy import Greedy
 from pixel_quorum.core.components import compute_fingerprint, describe_component, get_component_name
-from pixel_quorum.curves.build import build_curves_work
+from pixel_quorum.curves.build import build
 from pixel_quorum.inference.masking.adversarial import Adversarial
 from pixel_quorum.inference.masking.blur import Blur
 from pixel_quorum.inference.masking.corruption import Corruption
@@ -72,7 +72,7 @@ def test_description_includes_class_version_and_nested_settings(monkeypatch):
 
 def compute_fingerprints(*overrides: str, **changes) -> tuple[dict, dict]:
     """Return the order fingerprints and the row fingerprints, each by method."""
-    work = build_curves_work(main_job.main.settings([*BASE_OVERRIDES, *overrides]) | changes)
+    work = build(main_job.main.settings([*BASE_OVERRIDES, *overrides]) | changes)
     return dict(work.order_fingerprints), dict(work.fingerprints)
 
 

@@ -1,7 +1,6 @@
 """Counts in messages agree with their nouns."""
 
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
@@ -21,7 +20,6 @@ def test_a_verb_agrees_with_its_count():
 
 
 def test_a_run_announces_a_single_row_in_the_singular():
-    counts = SimpleNamespace(rows=3, missing_rows=1, missing_images=1)
-    worklist: Any = SimpleNamespace(counts=counts, is_scanned=True)
+    worklist = SimpleNamespace(n_requested_rows=3, n_missing_rows=1, images=[(0, 0)])
     message = describe_missing_rows("out", worklist, "findings")
     assert message == "out: 2 of 3 rows are there; computing 1 row of 1 finding"

@@ -11,7 +11,7 @@ from pixel_quorum.api import load_comparison
 from pixel_quorum.attribution.methods.gradcam import GradCam
 from pixel_quorum.attribution.metrics.regions import Regions
 from pixel_quorum.core.storage import Storage, open_rows
-from pixel_quorum.core.storage.scope import list_join_gaps
+from pixel_quorum.core.storage.gaps import list_gaps
 from pixel_quorum.curves.joining import join_runs
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
@@ -113,7 +113,7 @@ def test_join_that_is_interrupted_at_any_write_says_so_and_can_be_repeated(monke
             join_until(out, n_writes)
             break
         except KeyboardInterrupt:
-            assert "has not finished" in list_join_gaps(open_rows(out, CURVES))[0]
+            assert list_gaps(open_rows(out, CURVES)) or read_rows(out) == expected
         assert not join_runs(out, ["part-*"]).gaps
         assert read_rows(out) == expected
         assert len(list_shown_keys(out)) == 2 * N_IMAGES

@@ -7,9 +7,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from pixel_quorum.core.storage import RunDir, open_rows
-from pixel_quorum.core.storage.scope import list_join_gaps
+from pixel_quorum.core.storage.gaps import lacks_rows, list_gaps
 from pixel_quorum.curves.joining import join_runs
-from pixel_quorum.curves.joining.gaps import lacks_rows
 from pixel_quorum.curves.rows import CURVES
 from tests.curves.joining.runs import BOTH, OURS, read_rows, run, run_slices, save_image
 
@@ -17,14 +16,15 @@ pytestmark = pytest.mark.thorough
 
 
 def read_gaps(out: str, rows: str = "current") -> str:
-    return " ".join(list_join_gaps(open_rows(out, CURVES, rows))).replace(f"{Path.cwd()}/", "")
+    return " ".join(list_gaps(open_rows(out, CURVES, rows))).replace(f"{Path.cwd()}/", "")
 
 
 def interrupt(out: str, how: str) -> None:
     for file in Path(out, "results").iterdir():
         pq.write_table(pq.read_table(file).slice(2), file)
-    if how != "stopped":
+    if how != "stopped":  # An earlier release has recorded a command only when it ended.
         Path(out, "scope/last.json").unlink()
+        Path(out, "scope/requests-results.json").unlink()
     if how == "killed at once":
         shutil.rmtree(f"{out}/results")
 

@@ -15,7 +15,7 @@ from torchvision.models.segmentation.deeplabv3 import DeepLabHead
 from torchvision.models.segmentation.fcn import FCNHead
 
 from pixel_quorum.api import explain
-from pixel_quorum.curves.build import build_curves_work
+from pixel_quorum.curves.build import build
 from pixel_quorum.inference.engine import Engine
 from pixel_quorum.jobs import run as main_job
 from pixel_quorum.models import Model
@@ -146,7 +146,7 @@ def test_labelled_mask_is_explained_and_a_missing_mask_fails_its_row(tmp_path):
     data = ["dataset.name=x", f"dataset.shards={tmp_path}/s.tar", "out=run", "target=label"]
     overrides = ["players=patch7", "players.grid=4", "methods=[moxi_insertion]", "answer=mask"]
     settings = main_job.main.settings([*data, *overrides])
-    work = build_curves_work(settings, model=model)
+    work = build(settings, model=model)
     work.check_settings()
     refs = work.data.index()
     tasks = [

@@ -16,13 +16,13 @@ import torch
 from pixel_quorum.api.presets import build_preset
 from pixel_quorum.attribution.methods import captum
 from pixel_quorum.core.components import describe_component
-from pixel_quorum.curves.dry_run import run_dry_run
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.engine import Engine, ObjectRows, PerRowProgram, Request
 from pixel_quorum.inference.players.patch_grid import PatchGrid
 from pixel_quorum.models.rule_trials import check_conservation, trace_projections
 from pixel_quorum.models.timm import TimmModel
 from tests.support.fake_gpu import HiddenWaitError, use_fake_gpu
+from tests.support.one_image import try_components
 from tests.support.processes import ROOT
 
 NETWORKS = {"test_efficientnet": "zero", "test_vit": "token_drop"}
@@ -78,10 +78,10 @@ def limit_steps(method):
 def dry_run_or_skip(model, *, masking: str, method: str, judge: str = "regions") -> None:
     """Make the first requests for one image, or skip if the network is not supported."""
     try:
-        run_dry_run(
+        try_components(
             model,
             PatchGrid(grid=2 if method == "shapley_exact" else 5).cut(*model.input_hw),
-            maskings={"masking": build_preset("masking", masking)},
+            masking=build_preset("masking", masking),
             methods={method: limit_steps(build_preset("methods", method))},
             metric=build_preset("metrics", judge),
             target="prediction",

@@ -15,7 +15,7 @@ from pixel_quorum.api import explain
 from pixel_quorum.attribution.methods.gradcam import GradCam
 from pixel_quorum.core.components import get_component_name
 from pixel_quorum.core.storage import RunDir
-from pixel_quorum.curves.build import build_curves_work
+from pixel_quorum.curves.build import build
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.data import Sample
 from pixel_quorum.data.shards import Shards
@@ -583,7 +583,7 @@ def test_report_shows_players_derived_from_a_heatmap(tmp_path):
             *("players=saliency_groups", "players.size=25", "methods=[gradcam]"),
         ]
     )
-    work = build_curves_work(settings)
+    work = build(settings)
     work.check_settings()
     tasks = (
         work.compute_rows(work.prepare_image(ref, work.expected_rows, {}), work.expected_rows, {})

@@ -11,7 +11,7 @@ import pytest
 from ray.exceptions import OutOfMemoryError, RayActorError, RayTaskError
 
 from pixel_quorum.core.components.options import read_options
-from pixel_quorum.core.storage import CommittedIndex, RunDir
+from pixel_quorum.core.storage import RunDir
 from pixel_quorum.core.system import retry
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.data import StorageUnavailableError
@@ -21,7 +21,6 @@ from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.inference.engine import Counters
 from pixel_quorum.runtime.run import driver as module
 from pixel_quorum.runtime.run.driver import Driver
-from pixel_quorum.runtime.run.reuse.worklist import Worklist
 from pixel_quorum.runtime.run.schedule import ActorReport
 from pixel_quorum.runtime.run.session import RunSession, _Run
 from pixel_quorum.runtime.run.settings import RunOptions
@@ -32,6 +31,7 @@ from pixel_quorum.runtime.run.workers.pool import PoolActor, PoolJob
 from tests.support.actor_pools import FakeActorPool
 from tests.support.files import write_tar
 from tests.support.synthetic import make_curve_row
+from tests.support.worklists import scan_worklist
 
 ACTOR_DEATH = RayActorError(error_msg="killed")
 
@@ -62,8 +62,7 @@ def make_driver(monkeypatch, tmp_path):
     ) -> Driver:
         tar = write_tar(tmp_path / "s.tar", {f"{i:03}.jpg": b"x" for i in range(images)})
         work = ToyWork(data=Shards(name="toy", shards=str(tar)))
-        worklist = Worklist(work, CommittedIndex(1, {}), work.data.select_samples())  # type: ignore[arg-type]
-        worklist.scan()
+        worklist = scan_worklist(RunDir(str(tmp_path / "unused"), CURVES), work)
         cluster = {"tries": 3, "image_deadline_s": 60, "grace_s": 5, "placement_timeout_s": 60}
         settings = {"out": str(tmp_path / "run"), "cluster": cluster}
         stop = SimpleNamespace(reason=None)
@@ -428,7 +427,7 @@ def test_nothing_is_sealed_once_the_lock_is_lost(make_driver, monkeypatch):
 
 def test_finished_images_refine_estimate_of_forward_passes(make_driver):
     driver = make_driver(images=50)
-    driver.worklist.counts.forwards = 50 * 400
+    vars(driver.worklist)["n_forwards"] = 50 * 400
     assert driver.get_status().forwards == 20_000  # This is the initial estimate.
     driver.pool.job.counters = Counters(images=4, finished=4 * 900, forwards=5000)
     assert driver.get_status().forwards == 50 * (400 + 4 * 900) / 5

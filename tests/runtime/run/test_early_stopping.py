@@ -3,7 +3,6 @@
 import json
 import threading
 from types import SimpleNamespace
-from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -14,11 +13,12 @@ from pixel_quorum.core.storage.writer import register_writer
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.data.shards import Shards
 from pixel_quorum.errors import UsageError
+from pixel_quorum.jobs import run as main_job
 from pixel_quorum.runtime.run.early_stopping import EarlyStopping
-from pixel_quorum.runtime.run.schedule import Span
 from tests.support.files import write_tar
 from tests.support.processes import run_job
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
+from tests.support.worklists import build_fake_work, request_all, scan_worklist
 
 KEYS = [f"{i:03}" for i in range(120)]
 UNTIL_SETTINGS = {
@@ -49,30 +49,21 @@ FINGERPRINTS = {"fingerprints": {"moxi": "moxi", "gradcam": "gradcam"}}
 def work(tmp_path_factory):
     folder = tmp_path_factory.mktemp("toy")
     write_tar(folder / "s.tar", {f"{key}.jpg": b"x" for key in KEYS})
-    return SimpleNamespace(
-        data=Shards(name="toy", shards=f"{folder}/s.tar"),
-        fingerprints={"moxi": "moxi", "gradcam": "gradcam"},
-        expected_rows=[("moxi", "insertion"), ("gradcam", "insertion")],
-    )
+    data = Shards(name="toy", shards=f"{folder}/s.tar")
+    return build_fake_work(data, {"moxi": "moxi", "gradcam": "gradcam"})
 
 
 def make_stopper(out, work, **overrides) -> EarlyStopping:
     stop = SimpleNamespace(reason=None)
-    return EarlyStopping(RunDir(str(out), CURVES), work, UNTIL_SETTINGS | overrides, stop)  # type: ignore[arg-type]
+    settings = main_job.main.settings(["dataset=demo"]) | {"until": UNTIL_SETTINGS | overrides}
+    return EarlyStopping(RunDir(str(out), CURVES), request_all(work, settings), stop)
 
 
 def test_images_are_scheduled_in_random_order_of_sequential_test(tmp_path, work):
     stopper = make_stopper(tmp_path, work)
-    worklist = Mock(is_scanned=False, get_shard_and_key=lambda image: ("s.tar", KEYS[image[1]]))
-    worklist.take_spans.return_value = [Span(0, 0, 70), Span(0, 70, 120)]
-    # The scan may not have found the first image yet.
-    assert stopper.take_shuffled_spans(worklist) == []
-    worklist.is_scanned = True
-    spans = stopper.take_shuffled_spans(worklist)
-    assert sorted(span.start for span in spans) == list(range(120))
-    assert all(len(span.list_images()) == 1 for span in spans) and spans != sorted(spans)
-    stopper.update_decision()
-    assert [KEYS[span.start] for span in spans] == [key for _, _, key in stopper._image_order]
+    worklist = scan_worklist(stopper.run, work).shuffle(stopper.seed, is_exact=True)
+    keys = [KEYS[position] for _, position in worklist.images]
+    assert keys == [key for _, _, key in stopper._image_order] != sorted(keys) == list(KEYS)
 
 
 def test_staged_rows_count_up_to_first_missing_image(tmp_path, work):

@@ -24,7 +24,6 @@ from pixel_quorum.jobs import undesirable
 from pixel_quorum.runtime.config.composition import load_preset
 from pixel_quorum.runtime.config.sweeps import parse_sweep
 from pixel_quorum.runtime.run.outcome import Outcome
-from pixel_quorum.runtime.run.plan import build_plan
 from pixel_quorum.runtime.run.reuse.row_counts import MethodFailures, RowCounts, count_rows
 from pixel_quorum.runtime.run.workers.image_pipeline import EngineThread, ImagePipeline
 from pixel_quorum.runtime.sweep import (
@@ -46,6 +45,7 @@ from tests.support import worklists
 from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
+from tests.support.worklists import request_all
 
 DATASET_OVERRIDES = ["dataset.name=x", "dataset.shards=x.tar"]
 
@@ -162,15 +162,13 @@ def test_rows_requested_by_several_cells_are_counted_once(tmp_path, shard):
     ]
     rows = [make_curve_row(key, "one") for key in "abca"] + [make_curve_row("a", "two")]
     run = write_parts(tmp_path / "run", (rows, make_provenance("one")))
-    requests = [(build_plan(work, {}), list(work.data.select_samples())) for work in works]
-    counts = [count_rows(run, request) for request in requests]
+    requests = list(map(request_all, works))
+    counts = [count_rows(run, [request]) for request in requests]
     assert counts[0] == RowCounts(expected=1, present=1, duplicates=1)
     assert (
-        counts[1]
-        == count_rows(run, *requests[:2])
-        == RowCounts(expected=3, present=3, duplicates=1)
+        counts[1] == count_rows(run, requests[:2]) == RowCounts(expected=3, present=3, duplicates=1)
     )
-    assert counts[2] == count_rows(run, *requests) == RowCounts(expected=8, present=4, duplicates=1)
+    assert counts[2] == count_rows(run, requests) == RowCounts(expected=8, present=4, duplicates=1)
     assert str(counts[2]) == "8 expected, 4 rows, 1 duplicates"
 
 
@@ -192,7 +190,7 @@ def test_stored_failures_count_towards_max_failed(tmp_path, shard):
         ([make_curve_row("b", "one"), build_failed_row("c", "cut off")], make_provenance("one")),
     )
     one_method, two_methods = (
-        count_rows(run, (build_plan(work, {}), work.data.select_samples()))
+        count_rows(run, [request_all(work)])
         for work in (build_fake_work(shard, "one"), build_fake_work(shard, "one", "two"))
     )
     assert (
@@ -209,7 +207,7 @@ def test_stored_failures_count_towards_max_failed(tmp_path, shard):
 def test_partly_stored_image_needs_only_its_missing_rows(tmp_path, shard):
     run = RunDir(str(tmp_path / "run"), CURVES)
     worklist = worklists.scan_worklist(run, build_fake_work(shard, "one", "two"))
-    (lease, *_) = worklist.build_leases(worklist.take_spans())
+    (lease, *_) = worklist.build_leases(worklist.list_spans())
     assert not worklist.mark_durable_rows(lease.image, {("s.tar", "a", "one", "insertion")})
     assert worklist.get_missing_rows(lease.image) == [("two", "insertion")]
     assert worklist.mark_durable_rows(lease.image, {("s.tar", "a", "two", "insertion")})
@@ -248,7 +246,7 @@ def test_cells_reuse_an_order_under_different_curve_maskings(tmp_path):
             deadline_s=60,
             engine_thread=EngineThread(pytest.fail),
         )
-        image_pipeline.add_leases(worklist.build_leases(worklist.take_spans()))
+        image_pipeline.add_leases(worklist.build_leases(worklist.list_spans()))
         done: list = []
         while len(done) < 2:
             done += image_pipeline.wait_for_report(low_watermark=10**6, timeout_s=0.2).done

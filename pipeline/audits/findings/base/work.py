@@ -54,7 +54,8 @@ class StepWork(Work):
 
     def read_sample(self, ref: SampleRef, *members: Sequence[str]) -> Sample:
         """Read a sample together with the annotations of its object."""
-        sample = super().read_sample(ref, (), self.objects.members)
+        members = self.objects.members
+        sample = self._add_annotation_inputs(super().read_sample(ref, (), members), members)
         masks = self.objects.masks
         return masks.add_to_content(sample) if isinstance(masks, MaskFolder) else sample
 

@@ -9,7 +9,7 @@ import uuid
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache
-from itertools import chain, groupby, tee
+from itertools import chain, groupby
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -17,18 +17,17 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ....core.storage import CommittedIndex, OutdatedRows, RunDir, rewrite
+from ....core.storage.balance import Balance, subtract_stored_rows
 from ....core.storage.versions import RowVersion, VersionRecord
 from ....core.storage.writer import recover_staging
 from ....errors import RunError, UsageError
 from ..errors import translate_write_errors
-from ..plan import Plan
+from ..request import Request
 from . import steps
 from .reconcile import Moment, reconcile
-from .row_counts import RowCounts, count_indexed_rows
 from .stamps import ShardStamps
 from .steps import Evidence, Step
 from .stored_state import PATCHED_ORDERS_FILE, StateReader, StoredState
-from .worklist import ShardSelection, Worklist
 
 if TYPE_CHECKING:
     from ....studies.base.work import Work
@@ -38,32 +37,30 @@ UNKNOWN_VERSION = "unknown"
 
 
 class CurrentRows:
-    """Reconciles one plan with a run directory, whose lock the caller must hold."""
+    """Reconciles one request with a run directory, whose lock the caller must hold."""
 
-    def __init__(self, reader: StateReader, plan: Plan, log: Callable[[str], None]):
-        self.plan = plan
+    def __init__(self, reader: StateReader, request: Request, log: Callable[[str], None]):
+        self.request = request
         self._reader = reader
         self._run = reader.run
         self._log = cache(log)  # Several metrics give the same message.
-        self._selections: Iterable[ShardSelection] = ()
         self._missing: Collection[str] = ()
 
-    def count_if_finished(self, selections: Sequence[ShardSelection]) -> RowCounts | None:
-        """Count the planned rows if nothing has to be changed, asked or computed."""
+    def is_finished(self) -> bool:
+        """Check whether nothing has to be changed, asked or computed."""
         with translate_write_errors(self._run.out):
-            stored = self._reader.read_for_samples(self.plan, selections)
-        if any(reconcile(self.plan, stored, Evidence(), "before_run")):
-            return None
-        counts = count_indexed_rows(
-            self._run, self._reader.read_index(self.plan), (self.plan, selections)
-        )
-        return counts if counts.expected and not counts.duplicates else None
+            stored = self._reader.read_for_samples(self.request)
+        is_idle = not any(reconcile(self.request, stored, Evidence(), "before_run"))
+        return is_idle and bool(self.request.n_images)
 
-    def find_missing(
-        self, inspector: Inspector, selections: Iterable[ShardSelection]
-    ) -> tuple[Worklist, ShardStamps]:
-        """Leave only current rows, and return the worklist with the stamps for its scan."""
-        self._selections = selections
+    def subtract(self, work: Work | None = None) -> Balance:
+        """Subtract the stored rows from the request. A work adds the orders that it borrows."""
+        with translate_write_errors(self._run.out):
+            committed = self._index_rows(work) if work else self._reader.read_index(self.request)
+        return subtract_stored_rows(self._run, self.request.requested, committed)
+
+    def drop_invalid(self, inspector: Inspector) -> None:
+        """Leave only rows that are valid for the request, and record the stamps of its shards."""
         with translate_write_errors(self._run.out):
             recover_staging(self._run)
             stored = self._settle("before_run", inspector, Evidence())
@@ -74,8 +71,7 @@ class CurrentRows:
             outdated.save()
             if not stored.groups:
                 stamps.forget_row_stamps()
-            committed = self._index_rows(inspector.work)
-        return Worklist(inspector.work, committed, self._selections), stamps
+            stamps.record(self.request)
 
     def drop_replaced(
         self, inspector: Inspector, known: dict[str, Mapping[str, str]], *, is_finished: bool
@@ -98,7 +94,7 @@ class CurrentRows:
         self._settle("after_patch", None, Evidence(patches=patches, computed=self._missing))
 
     def drop_estimates(self) -> None:
-        """Remove the estimates that the plan of a whole command has replaced."""
+        """Remove the estimates that the request of a whole command has replaced."""
         self._settle("after_command", None, Evidence())
 
     def _settle(
@@ -108,10 +104,10 @@ class CurrentRows:
         with translate_write_errors(self._run.out):
             while True:
                 if moment == "before_run":
-                    stored = self._reader.read_for_samples(self.plan, self._copy_selections())
+                    stored = self._reader.read_for_samples(self.request)
                 else:
-                    stored = self._reader.read(self.plan)
-                if not (next_steps := reconcile(self.plan, stored, evidence, moment).steps):
+                    stored = self._reader.read(self.request)
+                if not (next_steps := reconcile(self.request, stored, evidence, moment).steps):
                     return stored
                 for batch in _batch_steps(next_steps):
                     for line in chain.from_iterable(step.message.splitlines() for step in batch):
@@ -153,16 +149,11 @@ class CurrentRows:
                 evidence.is_covered[estimate] = _has_all_images(run, whole, of=estimate)
             case _:
                 assert inspector is not None
-                inspector.answer(step, self._copy_selections(), evidence)
-
-    def _copy_selections(self) -> Iterable[ShardSelection]:
-        """Return the requested samples, whose shards are indexed only when someone needs them."""
-        self._selections, copy = tee(self._selections)
-        return copy
+                inspector.answer(step, self.request, evidence)
 
     def _record_version(self, version: RowVersion) -> VersionRecord:
         record = VersionRecord(self._run)
-        for code in self.plan.code.values():
+        for code in self.request.code.values():
             record.parts.setdefault(code.version, code.parts)
         record.current[version.fingerprint] = version
         record.save()
@@ -188,22 +179,20 @@ class CurrentRows:
         for (fingerprint, shard), keys in comparison.outdated_keys.items():
             if keys or shard in comparison.changed_shards:
                 stamps.mark_changed(fingerprint, shard)
-        for index, _ in self._copy_selections():
-            stamps.record(index, self.plan.subworks[step.subwork])
-        stamps.save()
+        stamps.record(self.request)
 
     def _index_rows(self, work: Work) -> CommittedIndex:
-        """Index the planned rows, and their orders here and in the directory that lends them."""
-        run, plan = self._run, self.plan
+        """Index the requested rows, and their orders here and in the directory that lends them."""
+        run, request = self._run, self.request
         source = RunDir(work.source_run, work.source_kind or run.kind)
         if source.kind == run.kind:
-            committed = self._reader.read_index(plan)
+            committed = self._reader.read_index(request)
         else:
-            committed = CommittedIndex.read(run, plan.row_types)
+            committed = CommittedIndex.read(run, request.row_types)
         if not work.source_run or (source.kind == run.kind and source.path() == run.path()):
             return committed
-        orders = [result.order_fingerprint for result, _ in plan.rows]
-        return committed.with_orders_from(source, plan.row_types, orders)
+        orders = [result.order_fingerprint for result, _ in request.rows]
+        return committed.with_orders_from(source, request.row_types, orders)
 
 
 def _batch_steps(all_steps: Iterable[Step]) -> Iterator[list[Step]]:

@@ -1,12 +1,12 @@
-"""Cache the plan of a finished run, so that repeating the command need not load the model.
+"""Cache the request of a finished run, so that repeating the command need not load the model.
 
 A row's fingerprint depends on the model's weights, and loading the model takes longer than all the
-rest of a run that has nothing to compute. A successful run therefore stores its plan in
+rest of a run that has nothing to compute. A successful run therefore stores its request in
 `<out>/finished.json`. The key is a hash of everything that it depends on: the settings, the files
 that the settings name, our source code and the installed packages. A run whose inputs can change
 unnoticed, such as weights in a hub repository, has no key and is not cached.
 
-The cache does not record which rows exist. A cached plan goes through `reconcile` like any other.
+The cache does not record which rows exist. A cached request still goes through `reconcile`.
 This module does not import PyTorch.
 """
 
@@ -19,10 +19,9 @@ import re
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from functools import cache
 from pathlib import Path
-from typing import Any
 
 from ....core.components.options import Settings, read_options
 from ....core.components.run_settings import select_row_settings
@@ -30,7 +29,8 @@ from ....core.storage import Storage
 from ....core.system.reference_location import get_reference_location
 from ....core.system.training_files import read_options_beside
 from ....data import build_dataset
-from ..plan import Plan, PlannedResult, PlannedSubwork
+from ....studies.base.result import Result
+from ..request import Request
 from ..settings import UntilOptions
 
 logger = logging.getLogger(__name__)
@@ -101,48 +101,34 @@ def describe_installation() -> list[object]:
     return [platform.python_version(), _list_source_files(), _list_installed_packages()]
 
 
-def load_cached_plan(storage: Storage, cache_key: str | None) -> Plan | None:
-    """Look up the plan of an earlier successful run, if there is one and it can be read."""
+def load_cached_request(storage: Storage, cache_key: str | None) -> Request | None:
+    """Look up the request of an earlier successful run, without its images and its settings."""
     # A broken directory is reported when the run first writes to it.
     with suppress(OSError, KeyError, TypeError):
         entry = storage.read_optional_json(CACHE_FILE, dict)[cache_key]
-        return Plan(
-            **entry
-            | {"subworks": tuple(_decode_subwork(**subwork) for subwork in entry["subworks"])}
+        results = (
+            Result(**x | {"variants": tuple(x["variants"]), "draws": tuple(x["draws"])})
+            for x in entry["results"]
         )
+        return Request(**entry | {"results": tuple(results)})
     return None
 
 
-def save_cached_plan(storage: Storage, cache_key: str | None, plan: Plan) -> None:
-    """Add a plan to the cache. If that fails, the next command simply loads the model.
+def save_cached_request(storage: Storage, cache_key: str | None, request: Request) -> None:
+    """Add a request to the cache. If that fails, the next command simply loads the model.
 
     An existing entry with this key is kept, unless the split has changed. Errors are logged and not
     raised. Without a key, nothing is stored.
     """
     try:
         cache = storage.read_optional_json(CACHE_FILE, dict)
-        is_stored = cache.get(cache_key, {}).get("split_stamp") == plan.split_stamp
-        if cache_key is not None and not is_stored and not (plan.code or plan.trials):
-            recent = dict([*cache.items(), (cache_key, asdict(plan))][-MAX_CACHE_ENTRIES:])
+        is_stored = cache.get(cache_key, {}).get("split_stamp") == request.split_stamp
+        if cache_key is not None and not is_stored and not (request.code or request.trials):
+            entry = asdict(replace(request, images=(), settings={}))
+            recent = dict([*cache.items(), (cache_key, entry)][-MAX_CACHE_ENTRIES:])
             storage.write(storage.path(CACHE_FILE), json.dumps(recent).encode())
     except Exception as error:
         logger.debug("%s could not be written: %s", CACHE_FILE, error)
-
-
-def _decode_subwork(
-    results: list[dict],
-    expected_rows: list[list],
-    omitted_settings: list[str],
-    draws: list[str],
-    **others: Any,
-) -> PlannedSubwork:
-    return PlannedSubwork(
-        results=tuple(PlannedResult(**result) for result in results),
-        expected_rows=tuple((method, variant) for method, variant in expected_rows),
-        omitted_settings=tuple(omitted_settings),
-        draws=tuple(draws),
-        **others,
-    )
 
 
 def _is_cacheable(named: _Inputs) -> bool:

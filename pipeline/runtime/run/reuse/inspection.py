@@ -1,6 +1,6 @@
 """Answer the questions of `reconcile` that need the model, the user's code or the images."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -10,6 +10,7 @@ from ....core.storage.provenance import StoredSettings
 from ....errors import UsageError
 from ....studies.base import registry
 from ....studies.base.work import Work
+from ..request import Request
 from ..settings import RunOptions
 from ..user_code.examination_sites import Sites
 from ..user_code.examiner import Examiner
@@ -17,7 +18,6 @@ from ..user_code.trials import TriedCode
 from ..user_code.versions import UserCode
 from . import steps
 from .staleness import compare_with_samples
-from .worklist import ShardSelection
 
 MODEL_SOURCE_SETTINGS = ("_target_", "name", "weights", "prototypes", "match")
 """The model settings that are not part of a fingerprint but may decide how the model is loaded."""
@@ -33,19 +33,16 @@ class Inspector:
     options: RunOptions
     sites: Sites
 
-    def answer(
-        self, question: steps.Step, selections: Iterable[ShardSelection], evidence: steps.Evidence
-    ) -> None:
+    def answer(self, question: steps.Step, request: Request, evidence: steps.Evidence) -> None:
         """Add the answer to a question to the evidence."""
-        subworks, site = self.work.subworks, self.sites.functions
         match question:
             case steps.AskTrials():
                 evidence.is_reproduced[question.fingerprint] = self._reproduces_rows(question)
-            case steps.AskSamples(number, groups):
-                indexes = [index for index, _ in selections]
-                comparison = compare_with_samples(self.run, subworks[number], indexes, groups)
-                evidence.comparisons[number] = comparison
+            case steps.AskSamples(groups):
+                indexes = [index for index, _ in request.images]
+                evidence.comparison = compare_with_samples(self.run, self.work, indexes, groups)
             case steps.AskPatches():
+                site = self.sites.functions
                 evidence.patches = site.ask(Examiner.list_harmful_patches, "the gradients")
             case steps.AskFingerprints(source, shares_orders):
                 evidence.fingerprints[source.key] = self._rebuild_fingerprints(
@@ -56,11 +53,11 @@ class Inspector:
 
     def _reproduces_rows(self, question: steps.AskTrials) -> bool:
         """Check whether the user's code gives some stored rows again."""
-        subwork, method, fingerprint = question.subwork, question.method, question.fingerprint
+        method, fingerprint = question.method, question.fingerprint
         n_confirmed_methods = 0
         network_verdicts: list[bool | None] = []
         for code in self.code.tried:
-            if code.place.subwork == subwork and code.subject.key in question.keys:
+            if code.subject.key in question.keys:
                 verdict = self._compare_with_rows(code, fingerprint)
                 if verdict is False:
                     return False
@@ -71,9 +68,7 @@ class Inspector:
         return (
             is_network_confirmed and question.n_plugins <= n_confirmed_methods
         ) or self.sites.functions.ask(
-            partial(
-                Examiner.reproduces_image, subwork=subwork, method=method, fingerprint=fingerprint
-            ),
+            partial(Examiner.reproduces_image, key=question.key, fingerprint=fingerprint),
             f"methods.{method}",
         )
 

@@ -1,4 +1,4 @@
-"""Compare a plan with what is stored, and say what to shelve, to drop and to compute.
+"""Compare a request with what is stored, and say what to shelve, to drop and to compute.
 
 All other rows are kept. `reconcile` is the only place that decides this, for runs, finished runs,
 sweeps and regression checks. It reads no file and runs no model. Where a rule needs either, it
@@ -11,45 +11,48 @@ from typing import Literal, NamedTuple
 
 from ....core.components.user_code.description import name_changed_parts
 from ....core.storage.versions import RowVersion
-from ..plan import Plan, PlannedResult, PlannedSubwork
+from ....studies.base.result import Result
+from ..request import Request
 from . import steps
 from .steps import Evidence, Step
 from .stored_state import RowGroup, StoredState
 
 Moment = Literal["before_run", "after_patch", "after_stop", "after_run", "after_command"]
-Rule = Callable[[Plan, StoredState, Evidence], Iterator[Step]]
+Rule = Callable[[Request, StoredState, Evidence], Iterator[Step]]
 
 
 class Decision(NamedTuple):
     """The next steps, and the results that lack rows. These are final once there are no steps."""
 
     steps: Sequence[Step]
-    compute: Sequence[PlannedResult]
+    compute: Sequence[Result]
 
 
-def reconcile(plan: Plan, stored: StoredState, evidence: Evidence, moment: Moment) -> Decision:
+def reconcile(
+    request: Request, stored: StoredState, evidence: Evidence, moment: Moment
+) -> Decision:
     """Return the steps of the first rule that has any left. Later rules depend on their effect."""
-    compute = [result for result in plan.results if result.fingerprint in stored.missing]
+    compute = [result for result in request.results if result.fingerprint in stored.missing]
     for rule in RULES[moment]:
-        if left := [step for step in rule(plan, stored, evidence) if step not in evidence.done]:
+        if left := [step for step in rule(request, stored, evidence) if step not in evidence.done]:
             return Decision(left, compute)
     return Decision([], compute)
 
 
-def shelve_other_versions(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
+def shelve_other_versions(request: Request, stored: StoredState, _: Evidence) -> Iterator[Step]:
     """Shelve the rows of code with another source or result, also for other models and metrics."""
-    planned = {result.fingerprint: result.version for result in plan.results}
-    revisions = {key: trial.revision for key, trial in plan.trials.items()}
+    requested = {result.fingerprint: result.version for result in request.results}
+    revisions = {key: trial.revision for key, trial in request.trials.items()}
     for old in stored.versions.values():
         edited = {
             name: version
             for name, version in old.code.items()
-            if name in plan.code and plan.code[name].version != version
+            if name in request.code and request.code[name].version != version
         }
-        new = planned.get(old.fingerprint)
+        new = requested.get(old.fingerprint)
         if not old.has_same_source(new) if new else edited:
-            lines = [_describe_edit(plan, stored, *edit) for edit in edited.items()]
-        elif changed := [plan.trials[key] for key in old.list_changed_results(revisions)]:
+            lines = [_describe_edit(request, stored, *edit) for edit in edited.items()]
+        elif changed := [request.trials[key] for key in old.list_changed_results(revisions)]:
             cause = next((trial for trial in changed if trial.is_network), changed[0])
             reason = cause.reason or "has changed: it gives another result for the same image"
             lines = [f"{cause.setting} {reason}, so its rows are replaced."]
@@ -59,9 +62,9 @@ def shelve_other_versions(plan: Plan, stored: StoredState, _: Evidence) -> Itera
         yield steps.Shelve(old, message="\n".join(lines))
 
 
-def restore_known_versions(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
+def restore_known_versions(request: Request, stored: StoredState, _: Evidence) -> Iterator[Step]:
     """Restore shelved rows if the user's code is again as it was when they were computed."""
-    for result in plan.results:
+    for result in request.results:
         shelved = stored.restorable.get(result.fingerprint)
         # The two are equal after an interruption.
         if shelved and stored.versions.get(result.fingerprint) in (None, shelved):
@@ -69,10 +72,10 @@ def restore_known_versions(plan: Plan, stored: StoredState, _: Evidence) -> Iter
             yield steps.Restore(shelved, message=text)
 
 
-def shelve_unusable_rows(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
-    """Set aside the planned rows that may be wrong, although they have the right fingerprint."""
+def shelve_unusable_rows(request: Request, stored: StoredState, _: Evidence) -> Iterator[Step]:
+    """Set aside the requested rows that may be wrong, although they have the right fingerprint."""
     unusable = {x for source in stored.sources for x in source.unusable_fingerprints}
-    for result in plan.results:
+    for result in request.results:
         if result.fingerprint in unusable and (n_rows := stored.count_rows({result.fingerprint})):
             rows = RowVersion(
                 fingerprint=result.fingerprint, lineage="", order_code={}, metric_code={}
@@ -83,37 +86,41 @@ def shelve_unusable_rows(plan: Plan, stored: StoredState, _: Evidence) -> Iterat
             yield steps.Shelve(rows, is_verified=False, message=text)
 
 
-def verify_untried_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+def verify_untried_rows(
+    request: Request, stored: StoredState, evidence: Evidence
+) -> Iterator[Step]:
     """Compare the code with the usable rows and orders that were stored without a trial of it."""
-    for subwork, method, new in _iter_usable_rows(plan, stored):
+    for result, new in _iter_usable_rows(request, stored):
         old = stored.versions.get(new.fingerprint)
         keys = new.results.keys() - (old.results if old else {})
-        n_plugins = 0 if old else sum(bool(plan.code[name].files) for name in new.code)
+        n_plugins = 0 if old else sum(bool(request.code[name].files) for name in new.code)
         # Scoring the orders of another run does not run their method.
-        is_trusted = plan.borrows_orders or not (keys or n_plugins)
+        is_trusted = request.borrows_orders or not (keys or n_plugins)
         is_valid = is_trusted or evidence.is_reproduced.get(new.fingerprint)
         if is_valid is None:
-            yield steps.AskTrials(subwork, method, new.fingerprint, keys, n_plugins)
+            yield steps.AskTrials(result.key, result.method, new.fingerprint, keys, n_plugins)
         elif not is_valid:
-            text = f"{method}: No trial confirms the stored rows, so they are computed again."
+            text = (
+                f"{result.method}: No trial confirms the stored rows, so they are computed again."
+            )
             yield steps.Shelve(old or new, is_verified=False, message=text)
         elif (confirmed := _add_results(old or new, new)) != old:
             yield steps.RecordVersion(confirmed)
 
 
-def record_planned_versions(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
+def record_requested_versions(request: Request, stored: StoredState, _: Evidence) -> Iterator[Step]:
     """Record the version of each result. After an edit of only its metric, it gets the orders."""
-    for new in (result.version for result in plan.results if result.version):
+    for new in (result.version for result in request.results if result.version):
         old = stored.versions.get(new.fingerprint)
         if (version := _add_results(new, old or new)) != old:
             yield steps.RecordVersion(version, None if old else _find_lender(stored, new))
 
 
-def drop_patched_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+def drop_patched_rows(request: Request, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
     """Drop the rows that are listed as falsified by a patch, once the process has no such patch."""
     methods = {
         result.order_fingerprint: result.method
-        for result in plan.results
+        for result in request.results
         if result.uses_gradients and result.order_fingerprint in stored.patched_orders
     }
     if methods and evidence.patches is None:
@@ -125,35 +132,30 @@ def drop_patched_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> It
         yield steps.RecordPatched(stored.patched_orders.difference(methods))
 
 
-def drop_failed_rows(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
-    """Drop the planned rows that have failed, if the plan retries them."""
-    planned = {result.fingerprint for result in plan.results if plan.retries_failed}
-    failed = [x for x in stored.groups if x.fingerprint in planned and x.status != "ok"]
+def drop_failed_rows(request: Request, stored: StoredState, _: Evidence) -> Iterator[Step]:
+    """Drop the requested rows that have failed, if the request retries them."""
+    requested = {result.fingerprint for result in request.results if request.retries_failed}
+    failed = [x for x in stored.groups if x.fingerprint in requested and x.status != "ok"]
     if n_rows := sum(stored.groups[group] for group in failed):
         text = f"{stored.out}: {n_rows} failed rows will be computed again."
-        yield steps.Drop(planned, "failed", message=text)
+        yield steps.Drop(requested, "failed", message=text)
 
 
-def drop_stale_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
-    """Compare doubtful rows with their samples, one subwork at a time, and drop the stale ones."""
-    for number, subwork in enumerate(plan.subworks):
-        if comparison := evidence.comparisons.get(number):
-            step = steps.DropStale(number, comparison, message=comparison.describe())
-            if step not in evidence.done:
-                yield step
-                return
-        elif doubtful := _find_doubtful_groups(plan, subwork, stored):
-            text = "Comparing the stored rows with the current images and annotations ..."
-            yield steps.AskSamples(number, doubtful, message=text)
-            return
+def drop_stale_rows(request: Request, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+    """Compare doubtful rows with their samples, and drop the stale ones."""
+    if comparison := evidence.comparison:
+        yield steps.DropStale(comparison, message=comparison.describe())
+    elif doubtful := _find_doubtful_groups(request, stored):
+        text = "Comparing the stored rows with the current images and annotations ..."
+        yield steps.AskSamples(doubtful, message=text)
 
 
-def refuse_patches(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+def refuse_patches(request: Request, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
     """Refuse to compute or to keep rows whose gradients a lasting patch falsifies."""
-    may_be_patched = plan.code or plan.follows_user_code or stored.patched_orders
+    may_be_patched = request.code or request.follows_user_code or stored.patched_orders
     methods = {
         result.order_fingerprint: result.method
-        for result in plan.results
+        for result in request.results
         if result.uses_gradients and may_be_patched
         if result.fingerprint in stored.missing or result.order_fingerprint in stored.patched_orders
     }
@@ -163,11 +165,11 @@ def refuse_patches(plan: Plan, stored: StoredState, evidence: Evidence) -> Itera
         yield _refuse_patches(methods, evidence.patches)
 
 
-def refuse_late_patches(plan: Plan, _: StoredState, evidence: Evidence) -> Iterator[Step]:
+def refuse_late_patches(request: Request, _: StoredState, evidence: Evidence) -> Iterator[Step]:
     """Drop the rows of a patch that appeared only during the run, because its code had no trial."""
     methods = {
         result.order_fingerprint: result.method
-        for result in plan.results
+        for result in request.results
         if result.uses_gradients and result.fingerprint in evidence.computed
     }
     if methods and evidence.patches:
@@ -175,23 +177,25 @@ def refuse_late_patches(plan: Plan, _: StoredState, evidence: Evidence) -> Itera
         yield _refuse_patches(methods, evidence.patches)
 
 
-def withdraw_lent_orders(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
+def withdraw_lent_orders(request: Request, stored: StoredState, _: Evidence) -> Iterator[Step]:
     """Remove the copies of shelved rows from which an edited metric has taken its orders."""
-    for version in (result.version for result in plan.results if result.version):
+    for version in (result.version for result in request.results if result.version):
         yield from _withdraw_lent_orders(stored, version)
 
 
-def drop_superseded_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+def drop_superseded_rows(
+    request: Request, stored: StoredState, evidence: Evidence
+) -> Iterator[Step]:
     """Drop the rows whose settings now give another fingerprint.
 
     That happens when a component's `version` is raised, or a model is loaded differently. The old
     rows stay until the run has finished, because their orders may be reused.
     """
-    planned = {result.fingerprint for result in plan.results}
-    others = {group.fingerprint for group in stored.groups} - planned
+    requested = {result.fingerprint for result in request.results}
+    others = {group.fingerprint for group in stored.groups} - requested
     sources = [x for x in stored.sources if x.dataset and others & {*x.fingerprints.values()}]
     if unknown := [source for source in sources if source.key not in evidence.fingerprints]:
-        orders = {result.order_fingerprint for result in plan.results}
+        orders = {result.order_fingerprint for result in request.results}
         sharing = {x.fingerprint for x in stored.groups if x.order_fingerprint in orders}
         for source in unknown:
             yield steps.AskFingerprints(
@@ -202,30 +206,32 @@ def drop_superseded_rows(plan: Plan, stored: StoredState, evidence: Evidence) ->
         old: new
         for source in sources
         for method, old in source.fingerprints.items()
-        if (new := evidence.fingerprints[source.key].get(method, "")) in planned
-        if old not in planned
+        if (new := evidence.fingerprints[source.key].get(method, "")) in requested
+        if old not in requested
     }
     if n_rows := stored.count_rows(successors):
         text = f"{stored.out}: {n_rows} outdated rows were replaced."
         yield steps.Supersede(successors, message=text)
 
 
-def shelve_edited_plugins(plan: Plan, _: StoredState, evidence: Evidence) -> Iterator[Step]:
+def shelve_edited_plugins(request: Request, _: StoredState, evidence: Evidence) -> Iterator[Step]:
     """Shelve the rows of a plugin that was edited during the run, whose version is unknown."""
-    for version in (result.version for result in plan.results if result.version):
+    for version in (result.version for result in request.results if result.version):
         if version.code.keys() & evidence.edited_plugins:
             yield steps.Shelve(version, is_verified=False)
 
 
-def drop_covered_estimates(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+def drop_covered_estimates(
+    request: Request, stored: StoredState, evidence: Evidence
+) -> Iterator[Step]:
     """Drop the estimates that a command has replaced with whole curves, and has not requested."""
-    planned = {result.fingerprint for result in plan.results}
-    others = {group.fingerprint for group in stored.groups} - planned
+    requested = {result.fingerprint for result in request.results}
+    others = {group.fingerprint for group in stored.groups} - requested
     whole_by_estimate = {
         estimate: whole
         for source in stored.sources
         for estimate, whole in source.whole_fingerprints.items()
-        if whole in planned and estimate in others
+        if whole in requested and estimate in others
     }
     if unknown := sorted(whole_by_estimate.keys() - evidence.is_covered.keys()):
         yield from (steps.AskCoverage(name, whole_by_estimate[name]) for name in unknown)
@@ -240,7 +246,7 @@ RULES: Mapping[Moment, Sequence[Rule]] = {
         restore_known_versions,
         shelve_unusable_rows,
         verify_untried_rows,
-        record_planned_versions,
+        record_requested_versions,
         drop_patched_rows,
         drop_failed_rows,
         drop_stale_rows,
@@ -266,62 +272,55 @@ def _refuse_patches(methods: Mapping[str, str], patches: Sequence[str]) -> Step:
     )
 
 
-def _find_doubtful_groups(
-    plan: Plan, subwork: PlannedSubwork, stored: StoredState
-) -> set[tuple[str, str]]:
+def _find_doubtful_groups(request: Request, stored: StoredState) -> set[tuple[str, str]]:
     """Return the fingerprint and shard of the rows whose stamps do not prove that they are valid.
 
     The rows of other settings matter if their shard has changed, if their orders are needed, or if
-    they must show the same other images. Such rows are valid if they have been verified for any
-    subwork of the plan.
+    they must show the same other images. Such rows are valid if they have been verified for the
+    reading of any requested result.
     """
-    own = {result.fingerprint for result in subwork.results}
-    orders = {result.order_fingerprint for result in subwork.results}
+    own = {result.fingerprint: result.reading_stamp for result in request.results}
+    orders = {result.order_fingerprint for result in request.results}
+    draws = {name for result in request.results for name in result.draws}
     with_same_draws = {
         fingerprint
         for source in stored.sources
-        if not set(source.draws).isdisjoint(subwork.draws)
+        if not draws.isdisjoint(source.draws)
         for fingerprint in source.fingerprints.values()
     }
-    readings = {other.reading_stamp for other in plan.subworks}
 
     def is_unverified(group: RowGroup) -> bool:
         reading = stored.verified.get((group.fingerprint, group.shard))
         if group.fingerprint in own:
-            return stored.shards[group.shard] or reading != subwork.reading_stamp
+            return stored.shards[group.shard] or reading != own[group.fingerprint]
         if group.order_fingerprint in orders or group.fingerprint in with_same_draws:
-            return stored.shards[group.shard] or reading not in readings
-        return stored.shards[group.shard] and group.dataset == plan.dataset
+            return stored.shards[group.shard] or reading not in own.values()
+        return stored.shards[group.shard] and group.dataset == request.dataset
 
     groups = [group for group in stored.groups if group.shard in stored.shards]
     doubtful = {(group.fingerprint, group.shard) for group in filter(is_unverified, groups)}
     is_urgent = any(fingerprint in own or stored.shards[shard] for fingerprint, shard in doubtful)
-    return doubtful if is_urgent or not own.isdisjoint(stored.missing) else set()
+    return doubtful if is_urgent or own.keys() & stored.missing else set()
 
 
-def _iter_usable_rows(plan: Plan, stored: StoredState) -> Iterator[tuple[int, str, RowVersion]]:
-    """Yield the subwork, the method and the due version of the rows that the user's code builds on.
+def _iter_usable_rows(request: Request, stored: StoredState) -> Iterator[tuple[Result, RowVersion]]:
+    """Yield the result and the due version of the rows that the user's code builds on.
 
-    They are the stored rows of a planned result, and those of other metrics with its orders.
+    They are the stored rows of a requested result, and those of other metrics with its orders.
     """
     orders = {group.fingerprint: group.order_fingerprint for group in stored.groups}
     seen = {version.shelf for version in stored.previous.values()}
-    seen |= {result.fingerprint for result in plan.results if result.version}
-    for number, subwork in enumerate(plan.subworks):
-        for result in subwork.results:
-            if result.version is None:
-                continue
-            if result.fingerprint in orders:
-                yield number, result.method, result.version
-            of_orders = replace(result.version, metric_code={}, metric_results={})
-            for other, order in () if plan.borrows_orders else orders.items():
-                if order == result.order_fingerprint and other not in seen:
-                    seen.add(other)
-                    yield (
-                        number,
-                        result.method,
-                        replace(of_orders, fingerprint=other, lineage=other),
-                    )
+    seen |= {result.fingerprint for result in request.results if result.version}
+    for result in request.results:
+        if result.version is None:
+            continue
+        if result.fingerprint in orders:
+            yield result, result.version
+        of_orders = replace(result.version, metric_code={}, metric_results={})
+        for other, order in () if request.borrows_orders else orders.items():
+            if order == result.order_fingerprint and other not in seen:
+                seen.add(other)
+                yield result, replace(of_orders, fingerprint=other, lineage=other)
 
 
 def _add_results(version: RowVersion, other: RowVersion) -> RowVersion:
@@ -346,10 +345,10 @@ def _withdraw_lent_orders(stored: StoredState, version: RowVersion) -> Iterator[
         yield steps.WithdrawOrders(lender)
 
 
-def _describe_edit(plan: Plan, stored: StoredState, name: str, old_version: str) -> str:
+def _describe_edit(request: Request, stored: StoredState, name: str, old_version: str) -> str:
     """Say which functions and values differ between two versions of some code."""
     old_parts = stored.code_parts.get(old_version)
-    changed = name_changed_parts(old_parts, plan.code[name].parts) if old_parts else ""
+    changed = name_changed_parts(old_parts, request.code[name].parts) if old_parts else ""
     return (
         f"{name} has changed ({changed or 'code_version'}), so its rows are replaced. "
         f"The previous code_version was {old_version}."

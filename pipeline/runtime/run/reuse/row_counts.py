@@ -1,7 +1,7 @@
 """Count how many of the requested rows a run directory holds, and why some of them failed."""
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -9,16 +9,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ....core.storage import CommittedIndex, RunDir
+from ....core.storage import RunDir
+from ....core.storage.balance import Balance, subtract_stored_rows
 from ....core.storage.writer import RowIdentity
-from ....data.shard_index import ShardIndex
 from ....errors import RunError
-from ..plan import Plan, Variant
-from .worklist import ShardSelection
+from ..request import Request
 
 UNKNOWN_ERROR = "No error message was stored."
-RowRequest = tuple[Plan, Iterable[ShardSelection]]
-"""The rows that each image should have, and the images."""
 
 
 class MethodFailures(NamedTuple):
@@ -76,29 +73,25 @@ class RowCounts:
         )
 
 
-def count_rows(run: RunDir, *requests: RowRequest) -> RowCounts:
-    """Count the requested rows that are stored now. A row in several requests counts once."""
-    return count_indexed_rows(run, CommittedIndex.read(run, _list_row_types(requests)), *requests)
-
-
-def count_indexed_rows(run: RunDir, committed: CommittedIndex, *requests: RowRequest) -> RowCounts:
-    """Do the same as `count_rows` with an index of exactly these requests' rows."""
-    row_types = _list_row_types(requests)
-    shards = _merge_requests(requests, row_types)
+def count_rows(
+    run: RunDir, requests: Sequence[Request], balance: Balance | None = None
+) -> RowCounts:
+    """Count the requested rows that are stored, from their `balance` or else as they are now."""
+    balance = balance or subtract_stored_rows(run, [x for own in requests for x in own.requested])
+    row_types = balance.row_types
     failed_rows: list[RowIdentity] = []
     expected = duplicates = 0
     present_W, failed_W = np.zeros((2, len(row_types)), int)
-    for index, requested_nW in shards.values():
-        stored = committed.get_shard_status(index.shard, index.keys)
+    for shard, keys, requested_nW, stored in balance.shards:
         expected += int(requested_nW.sum())
         present_W += ((stored.row_counts_nW > 0) & requested_nW).sum(0)
         failed_W += (stored.failed_nW & requested_nW).sum(0)
         duplicates += int(np.maximum(stored.row_counts_nW - 1, 0)[requested_nW].sum())
-        for position, column in np.argwhere(stored.failed_nW & requested_nW).tolist():
-            failed_rows.append((index.shard, index.keys[position].as_py(), *row_types[column]))
+        for number, column in np.argwhere(stored.failed_nW & requested_nW).tolist():
+            failed_rows.append((shard, keys[number].as_py(), *row_types[column]))
     fingerprints = {fingerprint for fingerprint, _ in row_types}
     errors = _read_error_messages(run, fingerprints) if failed_rows else {}
-    names = {x.fingerprint: x.name for plan, _ in requests for x in plan.results}
+    names = {x.fingerprint: x.name for request in requests for x in request.results}
     methods = (
         MethodFailures(names[fingerprint], int(failed), int(images))
         for (fingerprint, _), failed, images in zip(row_types, failed_W, present_W, strict=True)
@@ -110,25 +103,6 @@ def count_indexed_rows(run: RunDir, committed: CommittedIndex, *requests: RowReq
         failures=Counter(errors.get(row, UNKNOWN_ERROR) for row in failed_rows),
         worst=max(methods, key=lambda method: method.share, default=MethodFailures()),
     )
-
-
-def _list_row_types(requests: Sequence[RowRequest]) -> list[tuple[str, Variant]]:
-    return list(dict.fromkeys(pair for plan, _ in requests for pair in plan.row_types))
-
-
-def _merge_requests(
-    requests: Sequence[RowRequest], row_types: Sequence[tuple[str, Variant]]
-) -> Mapping[str, tuple[ShardIndex, np.ndarray]]:
-    """Return each shard's index, and which of the W row types each of its n samples needs."""
-    shards: dict[str, tuple[ShardIndex, np.ndarray]] = {}
-    for plan, selections in requests:
-        columns = [row_types.index(pair) for pair in plan.row_types]
-        for index, positions in selections:
-            if index.shard not in shards:
-                shards[index.shard] = (index, np.zeros((len(index), len(row_types)), bool))
-            _, requested_nW = shards[index.shard]
-            requested_nW[positions[:, None], columns] = True
-    return shards
 
 
 def _read_error_messages(run: RunDir, fingerprints: Collection[str]) -> dict[RowIdentity, str]:

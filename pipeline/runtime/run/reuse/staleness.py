@@ -80,11 +80,13 @@ class _CurrentSample(NamedTuple):
 
     Attributes:
         draws: For each row of the sample, the result of `Work.check_draws`.
+        by_result: The sample as each result of the work reads it, by the result's fingerprint.
     """
 
     of_work: Sample | None
     plain: Sample | None
     draws: Mapping[_StoredRow, Mapping[str, bool]] = MappingProxyType({})
+    by_result: Mapping[str, Sample] = MappingProxyType({})
 
 
 def compare_with_samples(
@@ -209,9 +211,9 @@ class SampleComparison:
         self, shard: str, fingerprint: str, order: str | None
     ) -> tuple[str, str, str | None]:
         """Return the same values for all rows whose fingerprints the comparison treats alike."""
-        is_own = fingerprint in self.work.fingerprints.values()
+        own = fingerprint if fingerprint in self.work.fingerprints.values() else None
         has_stamp = self.stamps.get_row_stamp(fingerprint, shard) is not None
-        role = shard, is_own, _is_used_by(self.work, fingerprint, order), has_stamp
+        role = shard, own, _is_used_by(self.work, fingerprint, order), has_stamp
         return self._types_by_role.setdefault(role, (shard, fingerprint, order))
 
     def compare_shard(self, index: ShardIndex, rows: _AlikeRows, pool: ThreadPoolExecutor) -> None:
@@ -227,7 +229,9 @@ class SampleComparison:
             draws = current.draws.get(row, {}) if current else {}
             changed_draws = [name for name, is_same in draws.items() if not is_same]
             if current and _is_used_by(self.work, row.fingerprint, row.order_fingerprint):
-                cause = self._find_change(row, current.of_work)
+                cause = self._find_change(
+                    row, current.by_result.get(row.fingerprint, current.of_work)
+                )
                 if cause is None:
                     cause = self._find_changed_draw(row, changed_draws)
                 if cause is not None:
@@ -310,10 +314,13 @@ class SampleComparison:
         def read_sample(position: int) -> tuple[str, _CurrentSample]:
             """Read one sample in both ways."""
             ref = index.get_ref(position)
-            draws = {}
+            draws, by_result = {}, {}
 
             def read_and_check_draws() -> Sample:
                 sample = self.work.read_sample(ref)
+                for key, fingerprint in self.work.fingerprints.items():
+                    own = self.work.add_result_inputs(sample, key)
+                    by_result[fingerprint] = replace(own, encoded=b"", members={})
                 for row in drawing_rows.get(ref.key, ()):
                     if row.content and row.target is not None:
                         draws[row] = self.work.check_draws(sample, row.target, row.content)
@@ -323,7 +330,7 @@ class SampleComparison:
             plain = None
             if ref.key in keys_of_others:
                 plain = _read_without_bytes(lambda: self.work.data.read(ref, (), members), members)
-            return ref.key, _CurrentSample(of_work, plain, draws)
+            return ref.key, _CurrentSample(of_work, plain, draws, by_result)
 
         keys = pa.array({row.key for row in rows}, pa.string())
         positions = np.flatnonzero(np.asarray(pc.is_in(index.keys, value_set=keys)))

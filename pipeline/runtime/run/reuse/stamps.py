@@ -10,9 +10,7 @@ has a *row stamp* for each fingerprint and shard, which covers both the shard an
 
 import hashlib
 import json
-import time
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from ....core.storage import RunDir
 from ....core.storage.outdated import SCOPE_FOLDER
@@ -20,13 +18,9 @@ from ....core.system.retry import call_with_retries
 from ....data.shard_index import ShardIndex
 from ....data.shards import STAMP_SEPARATOR
 from ....migrations.records import SHARED_STAMPS_FILE, is_same_stamp
-
-if TYPE_CHECKING:
-    from ....studies.base.work import Work
-    from ..plan import PlannedSubwork
+from ..request import Request
 
 STAMPS_FILE = "shards.json"
-SAVE_INTERVAL_S = 10.0
 
 
 class ShardStamps:
@@ -41,7 +35,6 @@ class ShardStamps:
         is_curves = run.kind.folder == "results"
         self._file_name = STAMPS_FILE if is_curves else f"shards-{run.kind.folder}.json"
         self._saved = run.read_optional_json(self._file_name, dict)
-        self._saved_at = time.monotonic()
         self._stamps: dict[str, str | int] = dict(self._saved)
         if not self._saved and not is_curves:
             self._stamps = run.read_optional_json(SHARED_STAMPS_FILE, dict)
@@ -49,18 +42,15 @@ class ShardStamps:
         self._saved_row_stamps: dict[str, str] = run.read_optional_json(self._row_file_name, dict)
         self._row_stamps = dict(self._saved_row_stamps)
 
-    def record(self, index: ShardIndex, work: Work | PlannedSubwork | None = None) -> None:
-        """Record a shard's current stamp, and save the file if the last save is long enough ago.
-
-        Pass `work` only if all its stored rows are valid for the shard as it is now.
-        """
-        self._stamps[index.shard] = index.stamp
-        if work is not None:
-            row_stamp = self.compute_row_stamp(index, work)
-            for fingerprint in work.fingerprints.values():
-                self._row_stamps[f"{fingerprint} {index.shard}"] = row_stamp
-        if time.monotonic() - self._saved_at > SAVE_INTERVAL_S:
-            self.save()
+    def record(self, request: Request) -> None:
+        """Store the current stamps of a request's shards, for which all its rows must be valid."""
+        for index, _ in request.images:
+            self._stamps[index.shard] = index.stamp
+            row_stamps = self.compute_row_stamps(index, request)
+            for result in request.results:
+                key = f"{result.fingerprint} {index.shard}"
+                self._row_stamps[key] = row_stamps[result.reading_stamp]
+        self.save()
 
     def save(self) -> None:
         """Write the stamps to the run directory, unless it already has them."""
@@ -70,16 +60,17 @@ class ShardStamps:
         if stamps != self._saved:
             self._write(self._file_name, stamps)
         self._saved_row_stamps, self._saved = row_stamps, stamps
-        self._saved_at = time.monotonic()
 
     @staticmethod
-    def compute_row_stamp(index: ShardIndex, work: Work | PlannedSubwork) -> str:
-        """Compute the text that changes when a work may get other samples from a shard.
-
-        It is a hash of the shard's stamp, its labels and the work's `reading_stamp`.
-        """
-        described = f"{index.stamp} {work.reading_stamp} ".encode() + index.labels.tobytes()
-        return hashlib.blake2b(described, digest_size=8).hexdigest()
+    def compute_row_stamps(index: ShardIndex, request: Request) -> dict[str, str]:
+        """Hash a shard's stamp and its labels with each `reading_stamp` of a request's results."""
+        labels = index.labels.tobytes()
+        return {
+            reading: hashlib.blake2b(
+                f"{index.stamp} {reading} ".encode() + labels, digest_size=8
+            ).hexdigest()
+            for reading in {result.reading_stamp for result in request.results}
+        }
 
     def get_row_stamp(self, fingerprint: str, shard: str) -> str | None:
         """Look up the row stamp for which some rows are known to be valid.

@@ -65,7 +65,6 @@ class DropOrders(Step):
 class DropStale(Step):
     """Remove a comparison's stale rows, hide its outdated rows, and stamp the others as valid."""
 
-    subwork: int
     comparison: SampleComparison
 
 
@@ -92,13 +91,13 @@ class Refuse(Step):
 
 @dataclass(frozen=True)
 class AskTrials(Step):
-    """Ask whether the code of a planned result reproduces the rows of a fingerprint.
+    """Ask whether the code of a requested result reproduces the rows of a fingerprint.
 
     `keys` names the trials to compare. If they cover fewer than `n_plugins` plugins, one image is
     computed again.
     """
 
-    subwork: int
+    key: str
     method: str
     fingerprint: str
     keys: Collection[str]
@@ -109,7 +108,6 @@ class AskTrials(Step):
 class AskSamples(Step):
     """Ask which rows of some fingerprints and shards have a changed image or annotation."""
 
-    subwork: int
     groups: Collection[tuple[str, str]]
 
 
@@ -123,7 +121,7 @@ class AskFingerprints(Step):
     """Ask which fingerprints the settings of some stored rows have today.
 
     Attributes:
-        shares_orders: Whether the rows have planned orders. They then have the plan's model and
+        shares_orders: Whether the rows have requested orders. They then have the plan's model and
             data set, even if these files have moved.
     """
 
@@ -144,7 +142,7 @@ class Evidence:
     """The answers to the questions so far, by fingerprint unless their keys say otherwise.
 
     Attributes:
-        comparisons: The answers to `AskSamples`, by the number of the subwork.
+        comparison: The answer to `AskSamples`.
         fingerprints: The answers to `AskFingerprints`, by the key of the source.
         edited_plugins: The names of the plugins whose files have changed during the run.
         computed: The fingerprints for which the run has computed rows.
@@ -152,7 +150,7 @@ class Evidence:
     """
 
     is_reproduced: dict[str, bool] = field(default_factory=dict)
-    comparisons: dict[int, SampleComparison] = field(default_factory=dict)
+    comparison: SampleComparison | None = None
     patches: Sequence[str] | None = None
     fingerprints: dict[str, Mapping[str, str]] = field(default_factory=dict)
     is_covered: dict[str, bool] = field(default_factory=dict)

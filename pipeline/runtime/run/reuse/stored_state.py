@@ -1,20 +1,20 @@
-"""Read what a run directory holds, as the plain values that `reconcile` compares with a plan."""
+"""Read what a run directory holds, as the plain values that `reconcile` compares with a request."""
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import chain, compress
+from itertools import chain
 from typing import NamedTuple
 
 import pyarrow as pa
 
 from ....core.components.user_code.functions import CODE_FOLDER
 from ....core.storage import CommittedIndex, RunDir
+from ....core.storage.balance import subtract_stored_rows
 from ....core.storage.provenance import StoredSettings, keep_distinct_settings
 from ....core.storage.versions import RowVersion, VersionRecord
-from ..plan import Plan
+from ..request import Request
 from .stamps import ShardStamps
-from .worklist import ShardSelection
 
 PATCHED_ORDERS_FILE = f"{CODE_FOLDER}/patched-orders.json"
 GROUP_COLUMNS = ("fingerprint", "shard", "order_fingerprint", "dataset", "status")
@@ -36,13 +36,13 @@ class StoredState:
 
     Attributes:
         groups: The number of rows in each group.
-        missing: The planned fingerprints that lack a row for a requested image.
-        shards: Whether each of the plan's shards has changed since its stamp was recorded.
+        missing: The requested fingerprints that lack a row for a requested image.
+        shards: Whether each of the request's shards has changed since its stamp was recorded.
         verified: The reading stamp for which rows are known to fit their samples, by the rows'
             fingerprint and shard.
         versions: The version of the user's code behind the rows of each fingerprint.
         previous: The latest shelved version of each lineage.
-        restorable: For a planned fingerprint, a shelved version that its code still reproduces.
+        restorable: For a requested fingerprint, a shelved version that its code still reproduces.
         code_parts: The hashes of the functions and values in each known version of some code.
         patched_orders: The order fingerprints whose gradients a patch has falsified.
     """
@@ -72,7 +72,7 @@ class StateReader:
         self._groups_by_part: dict[str, Counter[RowGroup]] = {}
         self._index: tuple[object, CommittedIndex] | None = None
 
-    def read(self, plan: Plan) -> StoredState:
+    def read(self, request: Request) -> StoredState:
         """Return the state of the rows, without comparing them with any samples."""
         names = self.run.list_parts()
         sources = self.run.map_part_paths(self.run.read_part_settings, names)
@@ -81,13 +81,13 @@ class StateReader:
             groups=self._count_groups(names),
             sources=keep_distinct_settings(chain.from_iterable(sources)),
         )
-        if any(result.uses_gradients for result in plan.results):
+        if any(result.uses_gradients for result in request.results):
             orders = self.run.read_optional_json(PATCHED_ORDERS_FILE, list)
             state = replace(state, patched_orders=frozenset(orders))
-        if not (plan.code or plan.trials):
+        if not (request.code or request.trials):
             return state
         record = VersionRecord(self.run)
-        versions = (result.version for result in plan.results if result.version)
+        versions = (result.version for result in request.results if result.version)
         return replace(
             state,
             versions=record.current,
@@ -96,24 +96,20 @@ class StateReader:
             code_parts=record.parts,
         )
 
-    def read_for_samples(self, plan: Plan, selections: Iterable[ShardSelection]) -> StoredState:
-        """Add what the rows lack of some samples. Without rows, `selections` is not iterated."""
-        state = self.read(plan)
+    def read_for_samples(self, request: Request) -> StoredState:
+        """Add what the stored rows lack of the requested images, and whether these have changed."""
+        state = self.read(request)
         if not state.groups:
-            return replace(state, missing={result.fingerprint for result in plan.results})
-        committed, stamps = self.read_index(plan), ShardStamps(self.run)
-        fingerprints = [fingerprint for fingerprint, _ in plan.row_types]
-        missing: set[str] = set()
-        shards: dict[str, bool] = {}
-        readings: dict[tuple[str, str | None], str] = {}
-        for index, positions in selections:
-            counts_nW = committed.get_shard_status(index.shard, index.keys).row_counts_nW
-            missing.update(compress(fingerprints, (counts_nW[positions] == 0).any(0)))
-            shards[index.shard] = stamps.has_changed(index)
-            for subwork in plan.subworks:
-                readings[index.shard, stamps.compute_row_stamp(index, subwork)] = (
-                    subwork.reading_stamp
-                )
+            return replace(state, missing={result.fingerprint for result in request.results})
+        stamps = ShardStamps(self.run)
+        balance = subtract_stored_rows(self.run, request.requested, self.read_index(request))
+        missing = {fingerprint for fingerprint, _ in balance.count_missing()}
+        shards = {index.shard: stamps.has_changed(index) for index, _ in request.images}
+        readings = {
+            (index.shard, row_stamp): reading
+            for index, _ in request.images
+            for reading, row_stamp in stamps.compute_row_stamps(index, request).items()
+        }
         verified = {
             (fingerprint, shard): readings[key]
             for fingerprint, shard, *_ in state.groups
@@ -124,12 +120,12 @@ class StateReader:
             state, missing=missing, shards=shards if records_inputs else {}, verified=verified
         )
 
-    def read_index(self, plan: Plan) -> CommittedIndex:
-        """Index the planned rows and their reusable orders, image by image."""
+    def read_index(self, request: Request) -> CommittedIndex:
+        """Index the requested rows and their reusable orders, image by image."""
         names = self.run.list_parts()
-        orders = [result.order_fingerprint for result, _ in plan.rows]
+        orders = [result.order_fingerprint for result, _ in request.rows]
         has_orders = any(orders) and "order_fingerprint" in self.run.kind.schema.names
-        arguments = (plan.row_types, orders if has_orders else (), names)
+        arguments = (request.row_types, orders if has_orders else (), names)
         if self._index is None or self._index[0] != arguments:
             self._index = arguments, CommittedIndex.read(self.run, *arguments)
         return self._index[1]

@@ -1,43 +1,45 @@
-"""Find the missing rows: the requested rows that the parts in the run directory do not hold.
+"""The images that lack requested rows, in the order in which they are computed.
 
-The parts are the only record of finished work. The shards are scanned one after another on a
-background thread, so that the first images are computed while later shards are still being indexed.
-
-In array names, n is the number of samples in a shard and W the number of rows expected per image.
+The order is random, so that a stopped run covers a random part of its images. It depends only on
+the seed and the images' names. In array names, n is the number of a shard's requested images, and W
+the number of rows of an image.
 """
 
-import threading
+import math
 from collections import Counter
 from collections.abc import Collection, Container, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
-from itertools import chain, compress
-from typing import TYPE_CHECKING, NamedTuple
+from dataclasses import dataclass, replace
+from functools import cached_property
+from itertools import compress
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 
-from ....core.components.options import Settings
-from ....core.storage import CommittedIndex, PartRef
+from ....core.storage import PartRef
+from ....core.storage.balance import Balance
 from ....core.storage.writer import RowIdentity
+from ....core.system.name_hashes import draw_sort_key, hash_name
+from ....data.members import TableCell
 from ....data.shard_index import ShardIndex
-from ....errors import UsageError
-from ..schedule import Image, Lease, Span, merge_into_spans
-from .stamps import ShardStamps
+from ..request import Request
+from ..schedule import Image, Lease, Span
 
 if TYPE_CHECKING:
     from ....studies.base.work import RequestedRows, Work
 
-LABEL_CHECK_SAMPLES = 3
-"""The number of samples that are checked for a label before any work starts."""
-ShardSelection = tuple[ShardIndex, np.ndarray]
-"""A shard's index, and the positions of the requested samples in it."""
+ROUND_GROWTH = 1.25
+"""A table is read by row groups, so its images are taken in rounds, one row group after another.
+
+Each round is a random sample, and adds a quarter to the images of the rounds before it.
+"""
 
 
-class ScannedShard(NamedTuple):
+class ShardWork(NamedTuple):
     """The missing rows of one shard.
 
     Attributes:
-        positions: The positions of the requested samples in the index.
-        missing_nW: Whether each row of each sample still has to be computed.
+        positions: The ascending positions of the requested images in the index.
+        missing_nW: Whether each row of each image still has to be computed.
         order_part_nW: For each row, the index in `parts` of a part that holds its order, or -1.
     """
 
@@ -48,108 +50,93 @@ class ScannedShard(NamedTuple):
     parts: Sequence[PartRef]
 
 
-@dataclass
-class ScanCounts:
-    """Totals over the shards that have been scanned so far.
-
-    Attributes:
-        forwards: The estimated number of forward passes that the missing rows need.
-    """
-
-    images: int = 0
-    rows: int = 0
-    missing_images: int = 0
-    missing_rows: int = 0
-    forwards: int = 0
-
-
-@dataclass
+@dataclass(frozen=True)
 class Worklist:
-    """The images that have missing rows. One thread fills it with `scan` while another reads it.
+    """The images of a request that lack rows. An `Image` names its shard by its place in `shards`.
 
     Attributes:
-        is_scanned: Whether the scan has ended, successfully or with `scan_error`.
-        is_cancelled: Set this to end the scan before the next shard.
-        shards: The scanned shards. An `Image` refers to its shard by the position in this list.
-        spans: The images with missing rows that `take_spans` has not returned yet.
+        work: What computes the rows. A finished run needs none.
     """
 
+    request: Request
+    shards: Sequence[ShardWork]
+    images: Sequence[Image]
     work: Work
-    committed: CommittedIndex
-    selections: Iterable[ShardSelection]
-    counts: ScanCounts = field(default_factory=ScanCounts)
-    is_scanned: bool = False
-    is_cancelled: bool = False
-    scan_error: BaseException | None = None
-    shards: list[ScannedShard] = field(default_factory=list)
-    spans: list[Span] = field(default_factory=list)
-    _changed: threading.Condition = field(default_factory=threading.Condition)
+
+    @classmethod
+    def from_balance(cls, request: Request, balance: Balance, work: Any) -> Worklist:
+        """List the incomplete images of a request's balance, in the order of the dataset."""
+        shards = [
+            ShardWork(index, positions, own.missing_nW, own.stored.order_part_nW, own.stored.parts)
+            for (index, positions), own in zip(request.images, balance.shards, strict=True)
+        ]
+        images = [
+            (number, position)
+            for number, shard in enumerate(shards)
+            for position in shard.positions[shard.missing_nW.any(1)].tolist()
+        ]
+        return cls(request, shards, images, work)
+
+    def shuffle(
+        self, seed: int, first_images: Container[tuple[str, str]] = (), *, is_exact: bool = False
+    ) -> Worklist:
+        """Put the images into random order, but begin with the shards and keys in `first_images`.
+
+        With `is_exact`, the order is that of `draw_sort_key` even for a table.
+        """
+        names = {image: self.get_shard_and_key(image) for image in self.images}
+        dataset = self.request.dataset
+        images = sorted(names, key=lambda x: draw_sort_key((dataset, *names[x]), seed))
+        if images and not is_exact and self._find_row_group(images[0]) is not None:
+            rounds = {x: int(math.log(n, ROUND_GROWTH)) for n, x in enumerate(images, 1)}
+            images.sort(
+                key=lambda x: (rounds[x], hash_name(rounds[x], x[0], self._find_row_group(x)))
+            )
+        images.sort(key=lambda image: names[image] not in first_images)
+        return replace(self, images=images)
+
+    def split(self, n_images: int) -> tuple[Worklist, Worklist]:
+        """Return the worklists of the first images and of all others."""
+        first, others = self.images[:n_images], self.images[n_images:]
+        return replace(self, images=first), replace(self, images=others)
 
     @property
-    def is_complete(self) -> bool:
-        """Whether every shard has been scanned without an error."""
-        return self.is_scanned and self.scan_error is None
+    def n_requested_rows(self) -> int:
+        """The number of rows of the whole request, whether they are stored or not."""
+        return self.request.n_images * len(self.request.rows)
 
-    def scan(self, stamps: ShardStamps | None = None) -> None:
-        """Find the missing rows of every shard. An exception is stored in `scan_error`.
+    @property
+    def n_missing_rows(self) -> int:
+        """The number of rows that these images lacked when it was first asked for."""
+        return sum(n_images * len(missing) for missing, _, n_images in self._patterns)
 
-        The stamp of each shard is recorded in `stamps`.
-        """
-        try:
-            for index, positions in self.selections:
-                if self.is_cancelled:
-                    return
-                if stamps is not None:
-                    for subwork in self.work.subworks:
-                        stamps.record(index, subwork)
-                self._scan_shard(index, positions)
-        except BaseException as error:
-            self.scan_error = error
-        with self._changed:
-            self.is_scanned = True
-            self._changed.notify_all()
+    @cached_property
+    def n_forwards(self) -> int:
+        """The estimated number of forward passes for the missing rows."""
+        estimate = self.work.estimate_forwards
+        return sum(
+            n_images * estimate(missing, known) for missing, known, n_images in self._patterns
+        )
 
-    def wait_for_missing_rows(self) -> bool:
-        """Wait until the scan knows whether any row is missing, or raise the scan's error."""
-        with self._changed:
-            self._changed.wait_for(lambda: self.spans or self.is_scanned)
-        if self.scan_error is not None:
-            raise self.scan_error
-        return bool(self.spans)
-
-    def take_spans(self) -> list[Span]:
-        """Return the images that the scan has found since the previous call, and clear `spans`.
-
-        The images are in the order of the dataset. An error that ended the scan is raised here.
-        """
-        if self.scan_error is not None:
-            raise self.scan_error
-        with self._changed:
-            spans = self.spans
-            self.spans = []
-        return spans
-
-    def take_spans_in_order(self, first_images: Container[tuple[str, str]]) -> list[Span]:
-        """Do the same as `take_spans` once the scan has ended, but begin with some images."""
-        if not self.is_scanned:
-            return []
-        images = [image for span in self.take_spans() for image in span.list_images()]
-        images.sort(key=lambda image: self.get_shard_and_key(image) not in first_images)
-        return merge_into_spans(images)
+    def list_spans(self, left_out: Container[Image] = ()) -> list[Span]:
+        """Return the images in the form in which the schedule takes them."""
+        kept = (image for image in self.images if image not in left_out)
+        return [Span(shard, position, position + 1) for shard, position in kept]
 
     def build_leases(self, spans: Iterable[Span]) -> Iterator[Lease]:
         """Collect everything that a worker needs in order to compute some images."""
         for span in spans:
-            shard = self.shards[span.shard]
-            refs = shard.index.iter_refs(np.arange(span.start, span.stop))
-            for image, ref in zip(span.list_images(), refs, strict=True):
-                part_numbers = shard.order_part_nW[image[1]].tolist()
+            for image in span.list_images():
+                shard, number = self._locate(image)
+                part_numbers = shard.order_part_nW[number].tolist()
                 orders = {
-                    row: shard.parts[number]
-                    for row, number in zip(self.work.expected_rows, part_numbers, strict=True)
-                    if number >= 0
+                    row: shard.parts[part]
+                    for row, part in zip(self._row_ids, part_numbers, strict=True)
+                    if part >= 0
                 }
-                yield Lease(image, ref, self.get_missing_rows(image), orders)
+                yield Lease(
+                    image, shard.index.get_ref(image[1]), self.get_missing_rows(image), orders
+                )
 
     def get_shard_and_key(self, image: Image) -> tuple[str, str]:
         """Look up the names under which an image is stored in the results."""
@@ -158,10 +145,9 @@ class Worklist:
         return index.shard, index.keys[position].as_py()
 
     def get_missing_rows(self, image: Image) -> RequestedRows:
-        """Return the (method, variant) of each row that an image still lacks."""
-        shard_number, position = image
-        missing_W = self.shards[shard_number].missing_nW[position]
-        return list(compress(self.work.expected_rows, missing_W))
+        """Return the result's key and the variant of each row that an image still lacks."""
+        shard, number = self._locate(image)
+        return list(compress(self._row_ids, shard.missing_nW[number]))
 
     def mark_durable_rows(self, image: Image, durable: Collection[RowIdentity]) -> bool:
         """Mark the rows of an image that a dead worker has written as no longer missing.
@@ -169,76 +155,34 @@ class Worklist:
         Returns:
             Whether the image now has all of its rows.
         """
-        shard_number, position = image
-        missing_W = self.shards[shard_number].missing_nW[position]
-        shard, key = self.get_shard_and_key(image)
-        for column in np.flatnonzero(missing_W).tolist():
-            method, variant = self.work.expected_rows[column]
-            missing_W[column] = (shard, key, self.work.fingerprints[method], variant) not in durable
+        shard, number = self._locate(image)
+        missing_W, name = shard.missing_nW[number], self.get_shard_and_key(image)
+        missing_W &= [(*name, *row_type) not in durable for row_type in self.request.row_types]
         return not missing_W.any()
 
-    def _scan_shard(self, index: ShardIndex, positions: np.ndarray) -> None:
-        """Find the missing rows of one shard's requested samples, and add them to the list."""
-        stored = self.committed.get_shard_status(index.shard, index.keys)
-        missing_nW = np.zeros(stored.row_counts_nW.shape, bool)
-        missing_nW[positions] = stored.row_counts_nW[positions] == 0
-        incomplete = np.flatnonzero(missing_nW.any(1))
-        shard = ScannedShard(index, positions, missing_nW, stored.order_part_nW, stored.parts)
-        forwards = self._estimate_forwards(shard, incomplete)
-        spans = _split_into_spans(len(self.shards), incomplete)
-        with self._changed:
-            self.shards.append(shard)
-            self.spans += spans
-            self.counts.images += len(positions)
-            self.counts.rows += len(positions) * len(self.work.expected_rows)
-            self.counts.missing_images += len(incomplete)
-            self.counts.missing_rows += int(missing_nW.sum())
-            self.counts.forwards += forwards
-            self._changed.notify_all()
+    @cached_property
+    def _row_ids(self) -> RequestedRows:
+        return [(result.key, variant) for result, variant in self.request.rows]
 
-    def _estimate_forwards(self, shard: ScannedShard, positions: np.ndarray) -> int:
-        """Estimate the forward passes that the missing rows of these samples need."""
-        expected_rows = self.work.expected_rows
-        has_order_nW = shard.missing_nW & (shard.order_part_nW >= 0)
-        # Images with the same missing rows and stored orders cost the same. They are grouped by
-        # hashing, because sorting them would block all other threads.
-        patterns = np.hstack([shard.missing_nW, has_order_nW])[positions]
-        forwards = 0
-        for pattern, n_images in Counter(map(bytes, patterns)).items():
-            missing_rows = list(compress(expected_rows, pattern))
-            rows_with_order = frozenset(compress(expected_rows, pattern[len(expected_rows) :]))
-            forwards += n_images * self.work.estimate_forwards(missing_rows, rows_with_order)
-        return forwards
-
-
-def _split_into_spans(shard_number: int, positions: np.ndarray) -> list[Span]:
-    """Turn ascending positions in one shard into spans of consecutive positions."""
-    if not len(positions):
-        return []
-    groups = np.split(positions, np.flatnonzero(np.diff(positions) > 1) + 1)
-    return [Span(shard_number, int(group[0]), int(group[-1]) + 1) for group in groups]
-
-
-def select_samples(work: Work, dataset_settings: Settings) -> Iterable[ShardSelection]:
-    """Check that the dataset has samples and usable labels, indexing only as far as necessary.
-
-    Later shards are indexed while the caller iterates over the result.
-    """
-    indexed: list[ShardSelection] = []
-    remaining = work.data.select_samples()
-    for index, positions in remaining:
-        indexed.append((index, positions))
-        if len(positions):
-            work.check_labels(index.iter_refs(positions[:LABEL_CHECK_SAMPLES]))
-            return chain(indexed, remaining)
-    name = "path" if "path" in dataset_settings else "shards"
-    location = dataset_settings[name]
-    if keys := dataset_settings["keys"]:
-        raise UsageError(
-            f"dataset.{name}: None of the samples that dataset.keys={keys} lists is in {location}. "
-            "Check that the list belongs to this dataset."
+    @cached_property
+    def _patterns(self) -> list[tuple[RequestedRows, Collection[object], int]]:
+        """Each distinct list of missing rows, those with a stored order, and its images' number."""
+        counts = Counter(
+            (shard.missing_nW[number].tobytes(), (shard.order_part_nW[number] >= 0).tobytes())
+            for shard, number in map(self._locate, self.images)
         )
-    raise UsageError(
-        f"dataset.{name}: There are no samples in {location}. Check the path and the settings that "
-        "select samples, such as dataset.split."
-    )
+        return [
+            (list(compress(self._row_ids, missing)), set(compress(self._row_ids, known)), n_images)
+            for (missing, known), n_images in counts.items()
+        ]
+
+    def _locate(self, image: Image) -> tuple[ShardWork, int]:
+        """Return an image's shard, and its number among the shard's requested images."""
+        shard = self.shards[image[0]]
+        return shard, int(shard.positions.searchsorted(image[1]))
+
+    def _find_row_group(self, image: Image) -> int | None:
+        """Return the row group that holds an image, or None if the image is not in a table."""
+        get_members = self.shards[image[0]].index.get_members
+        members = get_members(image[1]).values() if get_members else ()
+        return next((cell.group for cell in members if isinstance(cell, TableCell)), None)

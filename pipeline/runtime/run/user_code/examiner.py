@@ -8,7 +8,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import islice
-from typing import NamedTuple
 
 import numpy as np
 
@@ -29,20 +28,6 @@ from .trial_calls import MAX_TRIED_IMAGES, Repetition, TrialCalls, make_failed_t
 
 ROW_TOLERANCE = 1e-3
 """The share of a column's largest value by which another device or batch may change a result."""
-
-
-class Place(NamedTuple):
-    """Names a subject in every process. A plugin's key can differ between hosts."""
-
-    subwork: int
-    position: int
-
-
-def iter_placed_subjects(settings: Settings, work: Work) -> Iterator[tuple[Place, Subject]]:
-    """Yield the subjects of all subworks of a work, without calling them."""
-    for number, subwork in enumerate(work.subworks):
-        for position, subject in enumerate(subwork.iter_trial_subjects(settings)):
-            yield Place(number, position), subject
 
 
 @dataclass
@@ -67,7 +52,7 @@ class Examiner:
         self.work.check_settings()
 
     def make_trial(
-        self, place: Place, stored: Trial | None, earlier: Sequence[Trial]
+        self, place: int, stored: Trial | None, earlier: Sequence[Trial]
     ) -> tuple[Trial, bytes] | None:
         """Return today's trial with its input, or None if the subject cannot be tried.
 
@@ -77,7 +62,7 @@ class Examiner:
         subject = self._find_subject(place)
         image = stored and self._load_image(stored)
         if not (stored and image and (trial := self.calls.renew(subject, image, stored, earlier))):
-            if not (tried := self.calls.try_new_images(subject, self.work.subworks[place.subwork])):
+            if not (tried := self.calls.try_new_images(subject, self.work)):
                 return (make_failed_trial(subject), b"") if subject.role == "network" else None
             trial, image = tried
         subject.check_trial(trial, self._run.read_stored_settings() if trial.ignores_model else ())
@@ -92,7 +77,7 @@ class Examiner:
         A difference raises UsageError. If another device may have caused it, it is a warning.
         """
         trials = None
-        for _, subject in iter_placed_subjects(self.settings, self.work):
+        for subject in self.work.iter_trial_subjects(self.settings):
             if subject.key in checked or subject.has_declared_version:
                 continue
             trials = read_trials(self._run) if trials is None else trials
@@ -101,12 +86,12 @@ class Examiner:
                 self._report_repetition(subject, self.calls.repeat(subject, image, trial))
             checked.add(subject.key)
 
-    def reproduces_rows(self, place: Place, trial: Trial, fingerprint: str) -> bool | None:
+    def reproduces_rows(self, place: int, trial: Trial, fingerprint: str) -> bool | None:
         """Compare code with a row that was stored without a trial.
 
         The result is None if no row can tell.
         """
-        subject, work = self._find_subject(place), self.work.subworks[place.subwork]
+        subject, work = self._find_subject(place), self.work
         if (work.answer is not None and subject.role != "network") or not trial.is_repeatable:
             return None
         for ref, rows in self._iter_stored_images(work, fingerprint):
@@ -122,14 +107,14 @@ class Examiner:
                 return not error
         return None
 
-    def reproduces_image(self, subwork: int, method: str, fingerprint: str) -> bool:
+    def reproduces_image(self, key: str, fingerprint: str) -> bool:
         """Check whether one image gives its stored rows again.
 
         This is the trial of plugins that are not tried on their own, such as maskings and searches.
         It also checks a network against rows that hold none of its outputs for the whole image.
         """
-        work = self.work.subworks[subwork]
-        requested = [row_id for row_id in work.expected_rows if row_id[0] == method]
+        work = self.work
+        requested = [row_id for row_id in work.expected_rows if row_id[0] == key]
         variant = self._run.kind.identity_columns[-1]
         for ref, stored in self._iter_stored_images(work, fingerprint):
             try:
@@ -143,7 +128,7 @@ class Examiner:
 
     def list_harmful_patches(self) -> list[str]:
         """Name the patches of libraries in this process, if they falsify the gradients."""
-        work = self.work.subworks[0]
+        work = self.work
         patches = list_library_patches(work.model.unmerged_module)
         for ref in work.iter_spread_refs(MAX_TRIED_IMAGES) if patches else ():
             with suppress(ValueError):  # The rows of an unreadable image report the cause.
@@ -154,9 +139,9 @@ class Examiner:
     def _run(self) -> RunDir:
         return RunDir(str(self.settings["out"]), self.work.kind)
 
-    def _find_subject(self, place: Place) -> Subject:
-        subjects = self.work.subworks[place.subwork].iter_trial_subjects(self.settings)
-        return next(islice(subjects, place.position, None))
+    def _find_subject(self, place: int) -> Subject:
+        """Return the subject at a position. A plugin's key can differ between hosts."""
+        return next(islice(self.work.iter_trial_subjects(self.settings), place, None))
 
     def _load_image(self, trial: Trial) -> TrialImage | None:
         content = read_trial_image(self._run, trial.image)
@@ -190,7 +175,10 @@ class Examiner:
             where = {"fingerprint": fingerprint, "shard": ref.shard, "key": ref.key, "status": "ok"}
             rows = self._run.read(None, **where).to_pylist()
             with suppress(ValueError, UsageError):
-                if not have_different_inputs(rows[0]["content"], work.read_sample(ref).content):
+                sample = work.read_sample(ref)
+                for key in (key for key, own in work.fingerprints.items() if own == fingerprint):
+                    sample = work.add_result_inputs(sample, key)
+                if not have_different_inputs(rows[0]["content"], sample.content):
                     yield ref, rows
 
 

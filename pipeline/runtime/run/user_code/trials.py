@@ -10,7 +10,7 @@ from ....studies.base.work import Work
 from ....studies.base.work.trials import Subject
 from .caller_trials import ask_caller_to_repeat
 from .examination_sites import Sites, warn_once
-from .examiner import Examiner, Place, iter_placed_subjects
+from .examiner import Examiner
 
 UNREPEATABLE_WARNING = (
     "It gives another result in each call, so its rows cannot be reproduced, and only edits of its "
@@ -20,11 +20,11 @@ UNREPEATABLE_WARNING = (
 
 
 class TriedCode(NamedTuple):
-    """A subject with the trial that this command has made or reproduced."""
+    """A subject with the trial that this command has made or reproduced, and its position."""
 
     subject: Subject
     trial: Trial
-    place: Place
+    place: int
 
 
 class Trials:
@@ -43,7 +43,7 @@ class Trials:
             UsageError: If a function fails on every tried image, or differs in the Python caller.
         """
         known, tried = set(self._trials), []
-        for place, subject in iter_placed_subjects(settings, work):
+        for place, subject in enumerate(work.iter_trial_subjects(settings)):
             if subject.needs_trial and (trial := self._try(place, subject, sites)):
                 if trial.values and not trial.is_repeatable:
                     warn_once(f"{subject.setting}: {UNREPEATABLE_WARNING}")
@@ -76,7 +76,7 @@ class Trials:
         if trials := {key: trial for key, trial in self._trials.items() if trial}:
             save_trials(self._run, trials, self._images)
 
-    def _try(self, place: Place, subject: Subject, sites: Sites) -> Trial | None:
+    def _try(self, place: int, subject: Subject, sites: Sites) -> Trial | None:
         if subject.key not in self._trials:
             trial = stored = read_trials(self._run).get(subject.key)
             if not (stored and subject.has_declared_version) or stored.ignores_model:

@@ -1,4 +1,4 @@
-"""Determine the version of the user's functions, plugins and network, and add it to a plan.
+"""Determine the version of the user's functions, plugins and network, and add it to a request.
 
 A version consists of the hash of the source, and of what the code has returned in its trials.
 """
@@ -16,8 +16,9 @@ from ....core.storage.trials import Trial
 from ....core.storage.versions import RowVersion, VersionRecord
 from ....errors import UsageError
 from ....studies.base import registry
+from ....studies.base.result import Result
 from ..errors import translate_write_errors
-from ..plan import Plan, PlannedResult, PlannedSubwork, PlannedTrial
+from ..request import CodeTrial, Request
 
 if TYPE_CHECKING:
     from ....studies.base.work import Work
@@ -64,63 +65,56 @@ class UserCode:
         self._trials = trials
         self.tried = trials.try_work(settings, work, sites)
 
-    def add_versions(self, plan: Plan, settings: Settings, work: Work) -> Plan:
+    def add_versions(self, request: Request, work: Work) -> Request:
         """Give each result its version, and store the functions and trials for the workers."""
         if not self._trials or not (self._code or self.tried):
-            return plan
+            return request
+        settings = request.settings
         with translate_write_errors(self._run.out):
             save_functions(settings, self._run)
             self._trials.save()
         unversioned = copy.deepcopy(dict(settings))
         for _, node in iter_function_settings(unversioned):
             node["code_version"] = name_function(node)
-        lineages = work
+        lineage = work
         if unversioned != settings:
-            lineages = registry.build_work(self._run.kind.study, unversioned, model=work.model)
-
-        def add_to_subwork(number: int, subwork: PlannedSubwork) -> PlannedSubwork:
-            lineage = lineages.subworks[number]
-            tried = [code for code in self.tried if code.place.subwork == number]
-            components = read_options(_Components, subwork.select_settings(settings))
-            results = []
-            for result in subwork.results:
-                version = self._describe(result, components, lineage, tried)
-                if lineage.source_run:
-                    _check_source_version(RunDir(lineage.source_run, lineage.kind), version)
-                has_code = version.code or version.results
-                results.append(replace(result, version=version) if has_code else result)
-            return replace(subwork, results=tuple(results))
-
+            lineage = registry.build_work(self._run.kind.study, unversioned, model=work.model)
+        results = []
+        for result in request.results:
+            version = self._describe(result, settings, lineage.fingerprints[result.key])
+            if work.source_run:
+                _check_source_version(RunDir(work.source_run, work.kind), version)
+            has_code = version.code or version.results
+            results.append(replace(result, version=version) if has_code else result)
         trials = {
-            subject.key: PlannedTrial(
+            subject.key: CodeTrial(
                 trial.revision, subject.setting, subject.role == "network", _explain_revision(trial)
             )
             for subject, trial, _ in self.tried
         }
-        subworks = tuple(add_to_subwork(*numbered) for numbered in enumerate(plan.subworks))
-        return replace(plan, subworks=subworks, code=self._code, trials=trials)
+        return replace(request, results=tuple(results), code=self._code, trials=trials)
 
     def find_edited_files(self) -> dict[str, str]:
         """Return a file of each plugin that has been edited since the run began, by its name."""
         edited = {name: code.list_edited_files() for name, code in self._code.items()}
         return {name: files[0] for name, files in edited.items() if files}
 
-    def _describe(
-        self, result: PlannedResult, own: _Components, lineage: Work, tried: list[TriedCode]
-    ) -> RowVersion:
+    def _describe(self, result: Result, settings: Settings, lineage: str) -> RowVersion:
+        own = read_options(_Components, result.select_settings(settings))
+        of_metric = (x for x in self.tried if x.subject.setting == f"metrics.{result.metric}")
         method = own.methods.get(result.method)
         of_order = (
             code
-            for code in tried
+            for code in self.tried
             if code.subject.role == "network" or code.subject.setting == f"methods.{result.method}"
         )
         return RowVersion(
             fingerprint=result.fingerprint,
-            lineage=lineage.fingerprints[result.method],
+            lineage=lineage,
             order_code=self._list_versions(method, own.players, own.masking, own.answer),
             metric_code=self._list_versions(own.metrics, own.curve_masking),
             order_results=_list_revisions(of_order),
-            metric_results=_list_revisions(x for x in tried if x.subject.role == "metric"),
+            metric_results=_list_revisions(of_metric),
         )
 
     def _list_versions(self, *components: Settings | None) -> dict[str, str]:

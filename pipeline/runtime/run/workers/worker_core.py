@@ -19,7 +19,7 @@ from ....preflight.mixed_precision import check_precision, try_mixed_precision
 from ....studies.base.work import build_provenance
 from ..schedule import ActorReport
 from ..settings import RunOptions
-from ..user_code.examiner import Examiner, iter_placed_subjects
+from ..user_code.examiner import Examiner
 from ..user_code.trial_calls import TrialCalls
 from .gpu_usage import BusyMeter
 from .image_pipeline import EngineThread, ImagePipeline
@@ -151,12 +151,10 @@ class WorkerCore:
     def _list_late_patches(self) -> list[str]:
         """Look for harmful patches again if the run has called code that has had no trial."""
         examiner = self._examiner
-        if examiner is None or not any(
-            subwork.gradient_baselines for subwork in examiner.work.subworks
-        ):
+        if examiner is None or not any(x.uses_gradients for x in examiner.work.list_results()):
             return []
-        subjects = iter_placed_subjects(examiner.settings, examiner.work)
-        is_untried = any(subject.has_declared_version for _, subject in subjects)
+        subjects = examiner.work.iter_trial_subjects(examiner.settings)
+        is_untried = any(subject.has_declared_version for subject in subjects)
         return examiner.list_harmful_patches() if is_untried else []
 
     def _limit_gpu_memory(self, share: float, free_bytes: int | None) -> None:

@@ -7,7 +7,6 @@ faster than one worker of two. But each worker takes memory, and seconds to star
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from statistics import fmean
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -51,7 +50,7 @@ class Workload:
     """What a run asks of its workers.
 
     Attributes:
-        images: The number of images to compute. It is an estimate until the shards are scanned.
+        images: The number of images to compute.
         forwards: Their estimated forward passes.
         imputations: How many of these passes impute their hidden pixels. Only a GPU counts them.
         worker_bytes: The estimated memory of a worker.
@@ -108,18 +107,12 @@ class Workload:
         return max(1, int(n_workers))
 
 
-def describe_workload(
-    worklist: Worklist, min_images: int = 0, *, on_gpu: bool = False
-) -> Workload | None:
-    """Return the workload of a worklist, or None if its study needs the plain layout of workers.
-
-    A preview gives the size of the run that follows it as `min_images`.
-    """
-    work, counts = worklist.work, worklist.counts
-    if not work.adapts_to_load:
+def describe_workload(worklist: Worklist, *, on_gpu: bool = False) -> Workload | None:
+    """Return the workload of a worklist, or None if its study needs the plain layout of workers."""
+    if not worklist.work.adapts_to_load:
         return None
-    n_images = max(estimate_missing_images(worklist), min_images)
-    return build_workload(work, n_images, counts.forwards / counts.missing_images, on_gpu=on_gpu)
+    n_images = len(worklist.images)
+    return build_workload(worklist.work, n_images, worklist.n_forwards / n_images, on_gpu=on_gpu)
 
 
 def build_workload(
@@ -145,11 +138,6 @@ def build_workload(
     )
 
 
-def estimate_missing_images(worklist: Worklist) -> float:
-    """Return the number of images to compute, including those of shards that are not scanned."""
-    return worklist.counts.missing_images + _estimate_unscanned_images(worklist)
-
-
 def _estimate_imputed_share(work: Work) -> float:
     """Return the share of a new image's forward passes whose hidden pixels are imputed."""
     from ....inference.masking.linear_imputation import LinearImputation
@@ -171,16 +159,6 @@ def _estimate_gpu_seconds(work: Work) -> float:
         speedup = HALF_SPEEDUP
     token_share = 0.5 if isinstance(work.search_masking, TokenDrop) else 1
     return token_share * count_forward_flops(model) / (speedup * GPU_FLOPS)
-
-
-def _estimate_unscanned_images(worklist: Worklist) -> float:
-    """Extrapolate from the scanned shards that have requested images to the remaining shards."""
-    if worklist.is_scanned:
-        return 0
-    data = worklist.work.data
-    sizes = [len(shard.positions) for shard in worklist.shards]
-    n_images = (len(data.shard_names()) - len(sizes)) * fmean(filter(None, sizes))
-    return min(n_images, (data.limit or math.inf) - sum(sizes))
 
 
 def _get_memory(node: Resources) -> float:

@@ -7,7 +7,7 @@ of many images share a batch.
 
 import logging
 import math
-from collections.abc import Container, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Container, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import islice
@@ -36,6 +36,7 @@ from ....inference.masking import count_image_tokens
 from ....inference.players import View
 from ....models import Model
 from ....models.outputs import describe_non_finite_logits
+from ..result import Result
 from .candidates import Candidates
 from .class_matching import ClassMatch
 from .draws import Draw, ImageDraws
@@ -49,9 +50,10 @@ logger = logging.getLogger(__name__)
 Row = dict[str, Any]
 """The values of one result row, by column name."""
 RequestedRows = Sequence[tuple[str, Any]]
-"""The (method name, facet) of each row to compute for an image.
+"""The key of the result and the facet of each row to compute for an image.
 
-The facet distinguishes the rows of one method. Its meaning depends on the study: it is the
+The key is the method's name, unless a method has several results. The facet distinguishes the rows
+of one result. Its meaning depends on the study: it is the
 objective in `curves`, and the trial in `undesirable`.
 """
 KnownRows = Mapping[tuple[str, Any], Row]
@@ -92,7 +94,7 @@ class Work:
         forwards_per_row: A rough number of forward passes for one row, for the progress display.
         data: The dataset.
         model: The model that is explained.
-        fingerprints: The fingerprint of each method's rows, by method name.
+        fingerprints: The fingerprint of each result's rows, by its key.
         order_fingerprints: The fingerprint of the reusable part of each method's rows. A stored
             row with the same order fingerprint is passed in as a known row.
         target: The class to explain: the prediction, the label, or a class index.
@@ -101,7 +103,7 @@ class Work:
         classes: The correspondence between the dataset's classes and the model's classes.
         names: Further columns that are the same in all rows, such as the name of the masking.
         draws: The other images that its rows show, by their names in the column `content`.
-        candidates: The images from which the subworks of a run draw, if any subwork does.
+        candidates: The images from which the rows draw, if any of them does.
     """
 
     kind: ClassVar[RowKind]
@@ -149,45 +151,40 @@ class Work:
         """The (method name, facet) of every row that a finished image has."""
         return [(method_name, "image") for method_name in self.fingerprints]
 
-    @property
-    def subworks(self) -> Sequence[Work]:
-        """The works whose rows this work computes in one pass, such as one for each metric.
-
-        The rows of each subwork are stored, checked and replaced as if the subwork had run alone.
-        """
-        return (self,)
-
-    def select_settings(self, settings: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return the settings that would build this subwork alone, given those of its whole run."""
-        return settings
-
-    @property
-    def metric_name(self) -> str:
-        """The name of what this subwork measures, which is that of the study by default."""
-        return self.kind.study
-
-    def name_rows(self, method_name: str) -> str:
-        """Return the name under which sweeps and baselines record a method's rows."""
-        return method_name
+    def list_results(self) -> list[Result]:
+        """Describe the rows of each entry of `fingerprints`, in the order of `expected_rows`."""
+        return [
+            Result(
+                key=key,
+                name=key,
+                method=key,
+                fingerprint=fingerprint,
+                order_fingerprint=self.order_fingerprints.get(key, ""),
+                variants=tuple(
+                    variant for own_key, variant in self.expected_rows if own_key == key
+                ),
+                reading_stamp=self._stamp_reading(has_draws=bool(self.draws)),
+                draws=tuple(self.draws),
+            )
+            for key, fingerprint in self.fingerprints.items()
+        ]
 
     @property
-    def own_provenance(self) -> dict[str, Any]:
-        """Further entries for the metadata of the rows, as plain values."""
+    def metrics(self) -> Mapping[str, Any]:
+        """The metrics that score the rows, by their names. Only the main job has any."""
         return {}
 
-    @property
-    def metric_directions(self) -> dict[str, bool]:
-        """Whether more is better, by measure name. It is empty for a study without a metric."""
-        return {}
-
-    @cached_property
-    def reading_stamp(self) -> str:
-        """A text that changes with everything outside the shards that `read_sample` depends on.
+    def _stamp_reading(self, *further: object, has_draws: bool) -> str:
+        """Return a text that changes with everything outside the shards that a sample depends on.
 
         When it changes, the stored rows are compared with their samples.
         """
-        split = [self.split_stamp] if self.draws else []
-        return compute_fingerprint([*self._describe_reading(), *split])
+        split = [self.split_stamp] if has_draws else []
+        return compute_fingerprint([*self._reading, *further, *split])
+
+    @cached_property
+    def _reading(self) -> list[Any]:
+        return self._describe_reading()
 
     @property
     def split_stamp(self) -> str:
@@ -195,7 +192,7 @@ class Work:
         return self.candidates.stamp if self.candidates else ""
 
     def _describe_reading(self) -> list[Any]:
-        """Return the plain values from which `reading_stamp` is computed."""
+        """Return the plain values from which a result's `reading_stamp` is computed."""
         try:
             dataset_names = self.data.names()
         except UsageError:  # Code that needs the names reports this error.
@@ -229,17 +226,12 @@ class Work:
         return []
 
     def iter_trial_subjects(self, settings: Mapping[str, Any]) -> Iterator[Subject]:
-        """Yield the user's code behind this subwork's rows. Try each before asking for the next."""
+        """Yield the user's code behind the rows. Try each before asking for the next."""
         return iter(())
 
     def read_trial_image(self, ref: SampleRef, subject: Subject) -> TrialImage:
         """Return the inputs that a subject would get for a sample, or raise ValueError."""
         raise NotImplementedError
-
-    @property
-    def gradient_baselines(self) -> list[str]:
-        """The names of the methods that the user's patch of a backward pass would falsify."""
-        return []
 
     def iter_spread_refs(self, count: int, ignored: Sequence[str] = ()) -> Iterator[SampleRef]:
         """Yield up to `count` samples, spread evenly over the first shards.
@@ -379,8 +371,8 @@ class Work:
             *members: The extensions of additional files to read, as `Shards.read` takes them.
 
         Returns:
-            The sample, with its label converted to the model's class index. Its `content` covers
-            all additional files, so a row that stores it goes stale when any of them changes.
+            The sample, with its label converted to the model's class index. A row that stores its
+            `content` goes stale when the image or any of the hashed files changes.
 
         Raises:
             ValueError: If the sample cannot be read.
@@ -391,8 +383,15 @@ class Work:
         if "json" in sample.members and self.answer is None and self._renumbers_labels:
             record = renumber_box_classes(sample.members["json"], self._find_output_of_number)
             sample = replace(sample, members={**sample.members, "json": record})
-        metric_members = members[1] if len(members) > 1 else ()
-        inputs = {name: sample.members[name] for name in metric_members if name in sample.members}
+        return sample
+
+    def add_result_inputs(self, sample: Sample, key: str) -> Sample:
+        """Add to a sample's `content` what only one result reads, such as its metric's boxes."""
+        return sample
+
+    def _add_annotation_inputs(self, sample: Sample, members: Sequence[str]) -> Sample:
+        """Add members that were read without being hashed to a sample's `content`."""
+        inputs = {name: sample.members[name] for name in members if name in sample.members}
         if inputs:  # A metric may choose the annotations of a class by its name.
             inputs[CLASSES_INPUT] = self._class_names_hash.encode()
         return add_inputs(sample, inputs)
@@ -432,13 +431,14 @@ class Work:
         return [target if draw.is_for_mosaic else sample.label]
 
     def make_draws(
-        self, view: View, sample: Sample, target: int
+        self, view: View, sample: Sample, target: int, names: Collection[str]
     ) -> EngineCoroutine[tuple[View, str]]:
-        """Return a view with the partners of its mosaic, and a `content` with all draws."""
+        """Return a view with the partners of its mosaic, and a `content` with the named draws."""
         draws, inputs = view.draws, {}
-        if not (self.draws and self.candidates and isinstance(draws, ImageDraws)):
+        if not (names and self.candidates and isinstance(draws, ImageDraws)):
             return view, sample.content
-        for name, draw in self.draws.items():
+        for name in names:
+            draw = self.draws[name]
             describing = draws.describe(draw, self.list_avoided_classes(draw, sample, target))
             inputs[name] = yield from self.candidates.move_to_threads(describing)
             if draw.is_for_mosaic:

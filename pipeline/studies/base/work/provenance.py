@@ -11,9 +11,9 @@ from typing import Any
 from ....attribution.methods.base import get_explained_output
 from ....attribution.methods.feature_layer import list_read_layers
 from ....core.facts import Fact, encode_facts
-from ....core.system.credentials import redact_secrets
 from ....data.classes.class_matching import load_imagenet_spellings
 from ....errors import UsageError
+from ..result import describe_results, group_by_scoring
 from .base import Work
 from .fingerprints import SCHEMA_VERSION
 
@@ -27,33 +27,35 @@ def build_provenance(
 ) -> dict[str, Any]:
     """Collect the metadata that is stored with the rows of a run.
 
-    The result can be written as JSON, and secrets are removed from its settings. For a work that
-    joins others, it has only the key `parts`, with the metadata of each. `measured` holds facts
-    about the model that a worker has measured on its device.
+    The result can be written as JSON, and secrets are removed from its settings. For several
+    metrics or maskings, it has only the key `parts`, with the metadata of each. `measured` holds
+    facts about the model that a worker has measured on its device.
     """
-    if work.subworks[0] is not work:
-        return {"parts": [build_provenance(settings, x, measured) for x in work.subworks]}
     versions = {"python": platform.python_version()}
     versions |= {package: version(package) for package in RECORDED_PACKAGES}
-    return {
+    shared = {
         "schema_version": SCHEMA_VERSION,
-        "config": redact_secrets(_to_json_types(work.select_settings(settings))),
-        "fingerprints": dict(work.fingerprints),
-        "wanted": [list(method_and_facet) for method_and_facet in work.expected_rows],
-        "more_is_better": work.metric_directions,
+        "more_is_better": {},
         "class_names": describe_class_names(work),
         "n_classes": None if settings.get("answer") else work.model.n_classes,
         "weights_hash": work.model.weights_hash,
         "preprocessing": _to_json_types(work.model.preprocessing),
         "recorded_kwargs": _to_json_types(work.model.recorded_kwargs),
         "model_facts": encode_facts({**work.model.facts, **(measured or {})}),
-        "explained_outputs": _list_explained_outputs(work),
-        "read_layers": _list_read_layers(work),
         "versions": versions,
         "working_directory": os.getcwd(),
-        "draws": list(work.draws),
-        **work.own_provenance,
     }
+    by_method = {
+        "explained_outputs": _list_explained_outputs(work),
+        "read_layers": _list_read_layers(work),
+    }
+    parts = []
+    for results in group_by_scoring(work.list_results()):
+        part = shared | describe_results(results, settings) | {"draws": list(results[0].draws)}
+        for name, values in by_method.items():
+            part[name] = {x.method: values[x.method] for x in results if x.method in values}
+        parts.append(part)
+    return parts[0] if len(parts) == 1 else {"parts": parts}
 
 
 def describe_class_names(work: Work) -> list[str] | str | None:

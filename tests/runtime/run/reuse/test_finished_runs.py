@@ -6,19 +6,17 @@ from PIL import Image
 from pixel_quorum.core.storage import Storage
 from pixel_quorum.data.shards import Shards
 from pixel_quorum.jobs import run as main_job
-from pixel_quorum.runtime.run.plan import Plan, PlannedResult, PlannedSubwork
+from pixel_quorum.runtime.run.request import Request
 from pixel_quorum.runtime.run.reuse import fingerprint_cache
 from pixel_quorum.runtime.run.reuse.stamps import ShardStamps
 from pixel_quorum.runtime.run.session import RunSession
 from pixel_quorum.runtime.run.stopping import StopSignal
+from pixel_quorum.studies.base.result import Result
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
-SUBWORK = PlannedSubwork(
-    results=(PlannedResult(method="moxi", fingerprint="ab"),),
-    expected_rows=(("moxi", "insertion"), ("moxi", "deletion")),
-)
-PLAN = Plan(subworks=(SUBWORK,), dataset="x")
+RESULT = Result(key="moxi", method="moxi", fingerprint="ab", variants=("insertion", "deletion"))
+REQUEST = Request(results=(RESULT,), dataset="x")
 
 
 class ModelLoadedError(Exception):
@@ -55,8 +53,8 @@ def make_settings(tmp_path, monkeypatch):
         return main_job.main.settings([*required, *overrides])
 
     defaults = settings()
-    fingerprint_cache.save_cached_plan(
-        run, fingerprint_cache.compute_cache_key("curves", defaults), PLAN
+    fingerprint_cache.save_cached_request(
+        run, fingerprint_cache.compute_cache_key("curves", defaults), REQUEST
     )
     return settings
 
@@ -147,8 +145,8 @@ def test_inputs_that_can_change_unnoticed_have_no_cache_key(make_settings, overr
 
 def test_damaged_cache_file_is_ignored_and_replaced(tmp_path):
     storage = Storage(str(tmp_path))
-    fingerprint_cache.save_cached_plan(storage, "x", PLAN)
+    fingerprint_cache.save_cached_request(storage, "x", REQUEST)
     (tmp_path / fingerprint_cache.CACHE_FILE).write_text("[")
-    assert fingerprint_cache.load_cached_plan(storage, "x") is None
-    fingerprint_cache.save_cached_plan(storage, "x", PLAN)
-    assert fingerprint_cache.load_cached_plan(storage, "x") == PLAN
+    assert fingerprint_cache.load_cached_request(storage, "x") is None
+    fingerprint_cache.save_cached_request(storage, "x", REQUEST)
+    assert fingerprint_cache.load_cached_request(storage, "x") == REQUEST

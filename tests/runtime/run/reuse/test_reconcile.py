@@ -8,50 +8,61 @@ import pytest
 from pixel_quorum.core.components.user_code.versions import CodeVersion
 from pixel_quorum.core.storage.provenance import StoredSettings
 from pixel_quorum.core.storage.versions import RowVersion
-from pixel_quorum.runtime.run.plan import Plan, PlannedResult, PlannedSubwork, PlannedTrial
+from pixel_quorum.runtime.run.request import CodeTrial, Request
 from pixel_quorum.runtime.run.reuse import steps
 from pixel_quorum.runtime.run.reuse.reconcile import reconcile
 from pixel_quorum.runtime.run.reuse.steps import Evidence
 from pixel_quorum.runtime.run.reuse.stored_state import RowGroup, StoredState
+from pixel_quorum.studies.base.result import Result
 
-RESULT = PlannedResult(method="ours", fingerprint="f", order_fingerprint="o")
+RESULT = Result(
+    key="ours",
+    method="ours",
+    fingerprint="f",
+    order_fingerprint="o",
+    variants=("x",),
+    reading_stamp="r",
+)
 OWN = RowGroup("f", "s", "o", "toy")
 OTHER_METRIC = RowGroup("g", "s", "o", "toy")
 UNRELATED = RowGroup("h", "s", "p", "toy")
 VERSION = RowVersion(fingerprint="f", lineage="l", order_code={"ours": "2"}, metric_code={})
 
 
-def make_plan(result=RESULT, **changes):
-    subwork = PlannedSubwork(results=(result,), expected_rows=(("ours", "x"),), reading_stamp="r")
-    return Plan(subworks=(subwork,), dataset="toy", **changes)
+def make_request(result=RESULT, **changes):
+    return Request(results=(result,), dataset="toy", **changes)
 
 
 def make_state(*groups, **changes):
-    """Return a directory with two rows in each group, of which the plan's own are verified."""
+    """Return a directory with two rows in each group, of which the request's own are verified."""
     state = StoredState(
         groups=dict.fromkeys(groups, 2), shards={"s": False}, verified={("f", "s"): "r"}
     )
     return replace(state, **changes)
 
 
-def decide(plan, state, moment="before_run", **answers):
+def decide(request, state, moment="before_run", **answers):
     """Return the steps without their messages."""
-    decision = reconcile(plan, state, Evidence(**answers), moment)
+    decision = reconcile(request, state, Evidence(**answers), moment)
     return [replace(step, message="") for step in decision.steps]
 
 
 def test_current_rows_and_those_of_other_settings_are_kept():
     state = make_state(OWN, OTHER_METRIC, UNRELATED)
-    assert reconcile(make_plan(), state, Evidence(), "before_run") == ([], [])
+    assert reconcile(make_request(), state, Evidence(), "before_run") == ([], [])
 
 
 def test_a_result_that_lacks_rows_is_computed():
     state = make_state(OWN, missing={"f"})
-    assert reconcile(make_plan(), state, Evidence(), "before_run") == ([], [RESULT])
+    assert reconcile(make_request(), state, Evidence(), "before_run") == ([], [RESULT])
 
 
 def test_a_decision_changes_none_of_its_inputs():
-    inputs = make_plan(retries_failed=True), make_state(OWN._replace(status="failed")), Evidence()
+    inputs = (
+        make_request(retries_failed=True),
+        make_state(OWN._replace(status="failed")),
+        Evidence(),
+    )
     before = copy.deepcopy(inputs)
     assert reconcile(*inputs, "before_run") == reconcile(*inputs, "before_run") != ([], [])
     assert inputs == before
@@ -59,11 +70,11 @@ def test_a_decision_changes_none_of_its_inputs():
 
 def test_failed_rows_are_dropped_only_for_a_retry_and_only_once():
     state = make_state(OWN._replace(status="failed"), UNRELATED._replace(status="failed"))
-    assert decide(make_plan(), state) == []
-    plan = make_plan(retries_failed=True)
-    (step,) = reconcile(plan, state, Evidence(), "before_run").steps
+    assert decide(make_request(), state) == []
+    request = make_request(retries_failed=True)
+    (step,) = reconcile(request, state, Evidence(), "before_run").steps
     assert (step.fingerprints, step.rows) == ({"f"}, "failed") and "2 failed rows" in step.message
-    assert decide(plan, state, done=[step]) == []
+    assert decide(request, state, done=[step]) == []
 
 
 @pytest.mark.parametrize(
@@ -76,53 +87,53 @@ def test_failed_rows_are_dropped_only_for_a_retry_and_only_once():
     ],
 )
 def test_rows_are_compared_with_their_samples_where_stamps_prove_nothing(changes, compared):
-    asked = decide(make_plan(), make_state(OWN, OTHER_METRIC, UNRELATED, **changes))
-    expected = [steps.AskSamples(0, {(fingerprint, "s") for fingerprint in compared})]
+    asked = decide(make_request(), make_state(OWN, OTHER_METRIC, UNRELATED, **changes))
+    expected = [steps.AskSamples({(fingerprint, "s") for fingerprint in compared})]
     assert asked == (expected if compared else [])
 
 
 def test_patched_rows_are_dropped_once_the_patch_is_gone():
-    plan = make_plan(replace(RESULT, uses_gradients=True))
+    request = make_request(replace(RESULT, uses_gradients=True))
     state = make_state(OWN, OTHER_METRIC, UNRELATED, patched_orders=frozenset("op"))
-    assert decide(plan, state) == [steps.AskPatches()]
-    (refusal,) = decide(plan, state, patches=["ReLU"])
+    assert decide(request, state) == [steps.AskPatches()]
+    (refusal,) = decide(request, state, patches=["ReLU"])
     assert isinstance(refusal, steps.Refuse) and "A patch of ReLU" in refusal.reason
     dropped = [steps.DropOrders(frozenset("o")), steps.RecordPatched(frozenset("p"))]
-    assert decide(plan, state, patches=[]) == dropped
+    assert decide(request, state, patches=[]) == dropped
 
 
 def test_an_edit_shelves_the_old_rows_before_a_known_version_is_restored():
     old = replace(VERSION, fingerprint="g", order_code={"ours": "1"})
-    plan = make_plan(replace(RESULT, version=VERSION), code={"ours": CodeVersion("2", {})})
+    request = make_request(replace(RESULT, version=VERSION), code={"ours": CodeVersion("2", {})})
     state = make_state(OTHER_METRIC, versions={"g": old}, restorable={"f": VERSION})
-    assert decide(plan, state) == [steps.Shelve(old)]
-    assert decide(plan, replace(state, groups={}, versions={})) == [steps.Restore(VERSION)]
+    assert decide(request, state) == [steps.Shelve(old)]
+    assert decide(request, replace(state, groups={}, versions={})) == [steps.Restore(VERSION)]
 
 
 def test_rows_without_a_trial_are_kept_only_if_the_code_reproduces_them():
     tried = replace(VERSION, order_results={"key": "revision"})
-    plan = make_plan(
+    request = make_request(
         replace(RESULT, version=tried),
         code={"ours": CodeVersion("2", {})},
-        trials={"key": PlannedTrial("revision", "methods.ours", is_network=False)},
+        trials={"key": CodeTrial("revision", "methods.ours", is_network=False)},
     )
     state = make_state(OWN, versions={"f": VERSION})
-    assert decide(plan, state) == [steps.AskTrials(0, "ours", "f", {"key"}, 0)]
-    assert decide(plan, state, is_reproduced={"f": True}) == [steps.RecordVersion(tried)]
-    assert decide(plan, state, is_reproduced={"f": False}) == [steps.Shelve(VERSION, False)]
+    assert decide(request, state) == [steps.AskTrials("ours", "ours", "f", {"key"}, 0)]
+    assert decide(request, state, is_reproduced={"f": True}) == [steps.RecordVersion(tried)]
+    assert decide(request, state, is_reproduced={"f": False}) == [steps.Shelve(VERSION, False)]
 
 
 def test_rows_of_an_earlier_release_are_superseded_only_after_a_finished_run():
     source = StoredSettings(dataset={"name": "toy"}, fingerprints={"ours": "g"})
     state = make_state(OWN, OTHER_METRIC, sources=[source])
-    assert decide(make_plan(), state, "after_run") == [steps.AskFingerprints(source, True)]
+    assert decide(make_request(), state, "after_run") == [steps.AskFingerprints(source, True)]
     for moment, today, expected in [
         ("after_run", "f", [steps.Supersede({"g": "f"})]),
         ("after_run", "g", []),
         ("after_stop", "f", []),
     ]:
         assert (
-            decide(make_plan(), state, moment, fingerprints={source.key: {"ours": today}})
+            decide(make_request(), state, moment, fingerprints={source.key: {"ours": today}})
             == expected
         )
 
@@ -130,6 +141,6 @@ def test_rows_of_an_earlier_release_are_superseded_only_after_a_finished_run():
 @pytest.mark.parametrize("is_covered", [False, True])
 def test_estimates_are_dropped_only_if_every_image_has_its_whole_curve(is_covered):
     state = make_state(OWN, OTHER_METRIC, sources=[StoredSettings(whole_fingerprints={"g": "f"})])
-    assert decide(make_plan(), state, "after_command") == [steps.AskCoverage("g", "f")]
-    dropped = decide(make_plan(), state, "after_command", is_covered={"g": is_covered})
+    assert decide(make_request(), state, "after_command") == [steps.AskCoverage("g", "f")]
+    dropped = decide(make_request(), state, "after_command", is_covered={"g": is_covered})
     assert dropped == [steps.Drop({"g"})] * is_covered

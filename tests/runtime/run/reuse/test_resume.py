@@ -20,7 +20,7 @@ from pixel_quorum.runtime.run.reuse.worklist import Worklist
 from pixel_quorum.runtime.run.schedule import CrashBisection, Span
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance
-from tests.support.worklists import build_fake_work, open_rows, scan_worklist
+from tests.support.worklists import build_fake_work, scan_worklist
 
 METHODS = {"one": "f1", "two": "f2"}
 IMAGE_BYTES = b"\xff\xd8 of no concern here"
@@ -70,7 +70,7 @@ def scan_run(out, work, messages=None, **options) -> Worklist:
 
 
 def take_missing_rows(worklist: Worklist) -> dict[tuple[str, str], list[str]]:
-    leases = worklist.build_leases(worklist.take_spans())
+    leases = worklist.build_leases(worklist.list_spans())
     return {
         (lease.ref.shard, lease.ref.key): [m for m, _ in lease.missing_rows] for lease in leases
     }
@@ -84,23 +84,8 @@ def test_only_missing_rows_are_leased(tmp_path, shards):
     missing = take_missing_rows(worklist)
     assert ("x.tar", "a") not in missing
     assert missing["x.tar", "b"] == ["two"] and missing["y.tar", "d"] == ["one", "two"]
-    count = worklist.counts
-    assert (count.images, count.rows, count.missing_images, count.missing_rows) == (8, 16, 7, 11)
-    assert count.forwards == 110
-
-
-def test_cancelled_scan_stops_before_next_shard(tmp_path, shards):
-    work, run = make_work(shards), RunDir(str(tmp_path / "run"), CURVES)
-
-    def select_then_cancel():
-        for shard in work.data.select_samples():
-            yield shard
-            worklist.is_cancelled = True
-
-    rows, inspector = open_rows(run, work)
-    worklist, stamps = rows.find_missing(inspector, select_then_cancel())
-    worklist.scan(stamps)
-    assert len(worklist.shards) == len(stamps._stamps) == 1 and not worklist.is_scanned
+    assert (worklist.n_requested_rows, len(worklist.images), worklist.n_missing_rows) == (16, 7, 11)
+    assert worklist.n_forwards == 110
 
 
 def test_orders_stored_under_another_metric_are_reused(tmp_path, shards):
@@ -110,16 +95,15 @@ def test_orders_stored_under_another_metric_are_reused(tmp_path, shards):
     worklist = scan_run(tmp_path / "run", work)
     leases = {
         (lease.ref.shard, lease.ref.key): lease
-        for lease in worklist.build_leases(worklist.take_spans())
+        for lease in worklist.build_leases(worklist.list_spans())
     }
     assert leases["x.tar", "b"].orders == {("one", "insertion"): (run.out, run.list_parts()[0])}
     assert leases["x.tar", "a"].orders == {}
-    assert worklist.counts.forwards == 8 * 20 - 9
+    assert worklist.n_forwards == 8 * 20 - 9
 
 
 def test_orders_of_source_run_are_reused(tmp_path, shards):
-    work = make_work(shards)
-    work.source_run = str(tmp_path / "lender")
+    work = replace(make_work(shards), source_run=str(tmp_path / "lender"))
     rows = [make_row("x", key, "one", work, fingerprint="theirs") for key in "ab"]
     source = commit(work.source_run, *rows, make_row("y", "c", "two", work, fingerprint="f2"))
     own = commit(tmp_path / "run", make_row("x", "a", "one", work), make_row("x", "b", "two", work))
@@ -127,17 +111,17 @@ def test_orders_of_source_run_are_reused(tmp_path, shards):
         worklist = scan_run(out, work)
         leases = {
             (lease.ref.shard, lease.ref.key): lease
-            for lease in worklist.build_leases(worklist.take_spans())
+            for lease in worklist.build_leases(worklist.list_spans())
         }
         source_part = (source.out, source.list_parts()[0])
         assert leases["x.tar", "b"].orders == {("one", "insertion"): source_part}
         # Only the order is reused.
         assert leases["y.tar", "c"].orders == {("two", "insertion"): source_part}
-        assert worklist.counts.missing_rows == 16 - n_stored
+        assert worklist.n_missing_rows == 16 - n_stored
     assert [m for m, _ in leases["x.tar", "a"].missing_rows] == ["two"]
     assert not leases["x.tar", "a"].orders
     # A run can be its own source.
-    assert scan_run(work.source_run, work).counts.missing_rows == 15
+    assert scan_run(work.source_run, work).n_missing_rows == 15
 
 
 def test_retry_drops_only_failed_rows_of_current_work(tmp_path, shards):
@@ -252,8 +236,7 @@ def test_suspects_are_restored_by_next_driver(tmp_path, shards):
 
     suspects: CrashBisection = CrashBisection(3)
     first_history = open_history(suspects)
-    spans = worklist.take_spans()
-    assert list(first_history.extract_suspects(spans)) == spans
+    assert not first_history.extract_suspects()
     suspects.add([(0, 1), (1, 2)])
     suspects.record_death([(1, 0)], suspect=False)
     first_history.save()

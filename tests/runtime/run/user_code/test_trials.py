@@ -20,7 +20,7 @@ from pixel_quorum import compare_methods, load_comparison
 from pixel_quorum.api.references import compute_reference
 from pixel_quorum.core.storage import Storage, open_rows
 from pixel_quorum.core.storage.trials import compare_trials, read_trials
-from pixel_quorum.curves.build import build_curves_work
+from pixel_quorum.curves.build import build
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
 from pixel_quorum.jobs import run as main_job
@@ -257,7 +257,7 @@ def test_repeat_calls_a_function_once_although_it_also_groups_the_players(capsys
         assert run_job_inline("run", "report=false", *settings) == 0
     assert capsys.readouterr().out.count("called") == 1
 
-    work = build_curves_work(main_job.main.settings(settings))
+    work = build(main_job.main.settings(settings))
     *_, network = work.iter_trial_subjects(main_job.main.settings(settings))
     assert network.role == "network"
     work.read_trial_image(next(work.iter_spread_refs(1)), network)

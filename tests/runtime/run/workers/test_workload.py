@@ -13,7 +13,6 @@ from pixel_quorum.attribution.searches.greedy import Greedy
 from pixel_quorum.core.counters import Counters
 from pixel_quorum.inference.masking.linear_imputation import LinearImputation
 from pixel_quorum.models import Model
-from pixel_quorum.runtime.run.reuse.worklist import ScanCounts
 from pixel_quorum.runtime.run.schedule import ActorReport
 from pixel_quorum.runtime.run.workers import actors, placement
 from pixel_quorum.runtime.run.workers.gpu_usage import describe_gpu_usage
@@ -22,7 +21,6 @@ from pixel_quorum.runtime.run.workers.workload import (
     GPU_S_PER_IMPUTED_VALUE,
     Workload,
     build_workload,
-    describe_workload,
 )
 from tests.support.one_image import build_curves_work
 
@@ -171,18 +169,6 @@ def test_workers_are_planned_for_the_memory_that_was_free_before_they_started(mo
     pool.stop_sharing_gpus()
     pool.fit_layout(LARGE)
     assert pool.layout.groups[0].actors == 2
-
-
-@pytest.mark.parametrize(("limit", "expected"), [(None, 250), (100, 70), (10**6, 250)])
-def test_an_unfinished_scan_is_extrapolated_to_the_other_shards(small_model, limit, expected):
-    data = SimpleNamespace(limit=limit, shard_names=lambda: "abcdefgh")
-    worklist = SimpleNamespace(
-        work=SimpleNamespace(data=data, model=small_model, adapts_to_load=True, can_share_gpu=True),
-        shards=[SimpleNamespace(positions=range(size)) for size in (0, 30, 50)],
-        counts=ScanCounts(missing_images=50, forwards=500),
-        is_scanned=False,
-    )
-    assert describe_workload(worklist).images == expected
 
 
 def build_report(gpu, busy, **counts):

@@ -1,0 +1,63 @@
+"""Guess what a run directory has asked for, if its release has not recorded the requests.
+
+Such a release has recorded only its last command, when that ended, and the gaps of its joins.
+"""
+
+import json
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any
+
+JOIN_FILE = "scope/joined-gaps.json"
+DECISION_FILE = "decision.json"
+SELECTION_FIELDS = ("limit", "per_class", "seed", "keys", "split", "only_with_boxes")
+"""The settings whose values a join has recorded, in this order."""
+
+
+def upgrade_join_record(record: Mapping[str, Any], study: str) -> dict[str, Any]:
+    """Convert the content of `JOIN_FILE` to today's record of requests."""
+    if record.get("study") != study:
+        return {"requests": [], "images": []}
+    images = []
+    for triples in record.get("images", ()):
+        keys_by_shard = defaultdict(list)
+        for _, shard, key in triples or ():
+            keys_by_shard[shard].append(key)
+        images.append(dict(keys_by_shard) or None)
+    requests = [
+        {
+            "fingerprint": old["fingerprint"],
+            "method": old["method"],
+            "variants": [old["objective"]],
+            "selection": dict(zip(SELECTION_FIELDS, json.loads(old["selection"]), strict=True)),
+            "part": old["part"],
+            "images": old["images"],
+            "state": "open" if old["problem"] else "finished",
+            "source": old["location"],
+            "mismatch": old.get("mismatch", ""),
+        }
+        for old in record.get("requests", ())
+    ]
+    return {"requests": requests, "images": images}
+
+
+def guess_state(untils: Iterable[Mapping[str, Any]], decision: Mapping[str, Any]) -> Any:
+    """Return the state of the last command. Only the stored rows can show that it has finished."""
+    stops_early = any(until.get("method") for until in untils)
+    return "decided" if stops_early and decision.get("verdict") else "open"
+
+
+def was_killed(study: str, scope_files: Collection[str]) -> bool:
+    """Judge a directory without a last command. A run removed that record when it began."""
+    return study == "curves" and any(name.endswith("-results.json") for name in scope_files)
+
+
+def guess_variants(
+    fingerprint: str, variants_by_fingerprint: Mapping[str, Collection[Any]]
+) -> Sequence[Any]:
+    """Return the variants of a result whose metadata does not list them.
+
+    They are those that its rows have, or all variants of the directory if it has no rows.
+    """
+    all_variants = set().union(*variants_by_fingerprint.values()) or {None}
+    return sorted(variants_by_fingerprint.get(fingerprint) or all_variants, key=str)
