@@ -6,14 +6,12 @@ from dataclasses import asdict, replace
 from shlex import quote
 from typing import Any
 
-import yaml
-
 from ..analysis import statistics
 from ..analysis.report import Section, page
 from ..analysis.report.method_styles import MethodStyles
 from ..analysis.report.tables import Table
 from ..core.components.options import read_options
-from ..core.storage import RowScope, RunDir, RunView, Storage
+from ..core.storage import RowScope, RunView, Storage
 from ..core.storage.gaps import list_gaps
 from ..core.system.patience import announce_if_slow
 from ..data.listings import IMAGE_OPTIONS
@@ -23,6 +21,7 @@ from .config.job_schemas import AggregateConfig
 from .report_choice import format_arguments, record_choice
 from .run.reuse.stamps import ShardStamps
 from .sweep import CellRecord, comparison, load_cell_records
+from .sweep.cell_records import select_cell_scope
 from .sweep.comparison import CellScores
 
 SHARED_SETTINGS = ("out", "tracking", "plugins", "display_names")
@@ -122,7 +121,7 @@ def _score_cells(
     for choice, own_cells in cells_by_images.items():
         own_summaries = summaries
         if choice:
-            scopes = {x.run.kind.study: _select_scope(x.run, dict(choice)) for x in summaries}
+            scopes = {x.run.kind.study: select_cell_scope(x.run, dict(choice)) for x in summaries}
             scopes = {study: scope for study, scope in scopes.items() if scope.entries}
             own_settings = {**settings, "cells": own_cells}
             own_summaries = registry.summarize_run(own_settings, scopes) if scopes else []
@@ -130,17 +129,6 @@ def _score_cells(
         scored_cells += comparison.match_scores_to_cells(own_cells, scores)
     order = [cell.options for cell in cells]
     return sorted(scored_cells, key=lambda cell: order.index(cell.options))
-
-
-def _select_scope(run: RunDir, options: Mapping[str, str]) -> RowScope:
-    """Return the requests of the last command that have these values of `dataset`'s settings."""
-
-    def has_values(dataset: Mapping[str, Any]) -> bool:
-        values = ((dataset.get(x.removeprefix("dataset.")), text) for x, text in options.items())
-        return all(str(value) == text or value == yaml.safe_load(text) for value, text in values)
-
-    entries = run.scope.entries if isinstance(run, RunView) else ()
-    return RowScope(tuple(entry for entry in entries if has_values(entry.settings.dataset)))
 
 
 class GrowingText:

@@ -4,7 +4,7 @@ A group is the set of rows with one fingerprint and one objective. The tables of
 need only the rows' values, so they are complete before any curve is read.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 
@@ -22,6 +22,7 @@ from .cells import (
     Cell,
     MetricRankings,
     Ranking,
+    Summaries,
     add_unswept_models,
     collect_cells,
     rank_by_metric,
@@ -220,9 +221,16 @@ def aggregate_curves(
         for key, group in zip(keys, summarizer.summarize_groups(), strict=True)
     }
     pools = summarizer.summarize_pools()
-    summaries = {((x,), objective): group.summary for (x, objective), group in groups.items()}
-    for seeds, pool in pools.items():
-        summaries |= {(seeds, group.summary["objective"]): group.summary for group in pool}
+    summaries = _index_summaries(groups.values(), pools)
+
+    def summarize(image_rows: ScoredRows | None) -> Summaries:
+        if image_rows is None:
+            return summaries
+        own = GroupSummarizer(image_rows, columns, published, options)
+        if options.quantity not in columns:
+            own.add_curves(curves)
+        return _index_summaries(own.summarize_groups(), own.summarize_pools())
+
     complete_cell_summaries(table.metric_grids, list(summaries.values()))
     mean_forwards = {
         fingerprint: group.summary["evaluations"]
@@ -262,8 +270,8 @@ def aggregate_curves(
             replace(comparison, group_label=label)
             for comparison, label in zip(masking_comparisons, labels, strict=True)
         ],
-        cell_rankings=rank_in_cells(table.cells, summaries, confidence),
-        metric_rankings=rank_by_metric(scored_rows, records, grids, summaries, confidence),
+        cell_rankings=rank_in_cells(table.cells, summarize, confidence),
+        metric_rankings=rank_by_metric(scored_rows, records, grids, summarize, confidence),
         agreements=[measure_agreement(scored_rows, grid, options) for grid in grids],
         seed_deviations=measure_seed_deviations(scored_rows, grids, cell_index),
         model_comparisons=compare_models(
@@ -272,6 +280,15 @@ def aggregate_curves(
         options=options,
         failures=failures,
     )
+
+
+def _index_summaries(
+    groups: Iterable[GroupSummary], pools: Mapping[tuple[str, ...], Sequence[GroupSummary]]
+) -> Summaries:
+    summaries = {((x.summary["fingerprint"],), x.summary["objective"]): x.summary for x in groups}
+    for seeds, pool in pools.items():
+        summaries |= {(seeds, group.summary["objective"]): group.summary for group in pool}
+    return summaries
 
 
 def _load_styles(scored_rows: ScoredRows, options: AggregationOptions) -> MethodStyles:

@@ -6,7 +6,7 @@ Cells may differ in their model, masking or metric, so methods are compared only
 import itertools
 import math
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import NamedTuple
@@ -16,8 +16,10 @@ from scipy import stats
 
 from ...analysis.statistics.intervals import estimate_mean, has_too_few_samples
 from ...core.cell_record import CellRecord
+from ...data.listings import IMAGE_OPTIONS
 from ...inference.game import OBJECTIVES
 from ...runtime.sweep.cell_names import name_cells
+from ...runtime.sweep.cell_records import select_cell_scope
 from ...runtime.sweep.definition import get_group_name
 from .comparison_groups import GROUP_HEADINGS, ComparisonGroup, ScoredRows, build_comparison_groups
 from .comparisons import compare_all_pairs, list_beaten
@@ -30,6 +32,8 @@ MODEL_NAMING_OPTIONS = frozenset(
 )
 Summaries = Mapping[tuple[tuple[str, ...], str], Summary]
 """The summary of each group and each pool of seeds, by its fingerprints and its objective."""
+Summarize = Callable[[ScoredRows | None], Summaries]
+"""Returns the summaries of a cell's `image_rows`, or else those of the whole run."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -41,7 +45,9 @@ class Cell:
         options: The swept settings, except for `methods`.
         settings: The `options`, and whatever else tells the cell from those of other sweeps.
         scored_rows: The rows of the run, in which those of other cells belong to no group.
-        is_shared: Whether several cells have these same rows, as those of `dataset.limit` do.
+        is_shared: Whether several cells have these same rows.
+        image_rows: If the sweep chooses images, all rows of the run, of which only those of the
+            cell's own images count.
     """
 
     name: str
@@ -49,6 +55,7 @@ class Cell:
     settings: Mapping[str, str]
     scored_rows: ScoredRows
     is_shared: bool
+    image_rows: ScoredRows | None = None
 
     @property
     def fingerprints(self) -> set[str]:
@@ -186,7 +193,7 @@ def rank_by_metric(
     scored_rows: ScoredRows,
     records: Sequence[CellRecord],
     grids: Sequence[MetricGrid],
-    summaries: Summaries,
+    summarize: Summarize,
     confidence: float,
 ) -> list[MetricRankings]:
     """Rank the methods in each cell under each metric, in the order in which these are listed.
@@ -220,7 +227,7 @@ def rank_by_metric(
         shown = set().union(*(cell.fingerprints for cell in cells))
         own = [column for column in columns if shown & column.fingerprints]
         if cells:
-            rankings = rank_in_cells(cells, summaries, confidence)
+            rankings = rank_in_cells(cells, summarize, confidence)
             results.append(
                 MetricRankings(metric=own[0].metric, columns=own, cells=cells, rankings=rankings)
             )
@@ -243,10 +250,12 @@ def _build_cells(
     scored_rows: ScoredRows, joined: Sequence[_JoinedRecords], names: Sequence[str]
 ) -> list[Cell]:
     """Return the cells that have results. Those with the same rows become one cell."""
-    indices_by_rows: dict[tuple[frozenset[str], frozenset[str]], list[int]] = {}
-    for index, entry in enumerate(joined):
+    image_rows = [_select_images(scored_rows, entry.options) for entry in joined]
+    indices_by_rows: dict[tuple[frozenset[str], frozenset[str], bytes], list[int]] = {}
+    for index, (entry, own) in enumerate(zip(joined, image_rows, strict=True)):
         # A sweep over other options keeps its own column, even for the same rows.
-        key = frozenset(entry.fingerprints.values()), frozenset(entry.options)
+        images = own.counted_N.tobytes() if own else b""
+        key = frozenset(entry.fingerprints.values()), frozenset(entry.options), images
         indices_by_rows.setdefault(key, []).append(index)
     settings = _describe_distinctly(joined)
     cells = [
@@ -254,17 +263,41 @@ def _build_cells(
             name=" + ".join(names[index] for index in indices),
             options=joined[indices[0]].options,
             settings=settings[indices[0]],
-            scored_rows=_restrict(scored_rows, fingerprints),
+            scored_rows=_restrict(image_rows[indices[0]] or scored_rows, fingerprints),
             is_shared=len(indices) > 1,
+            image_rows=image_rows[indices[0]],
         )
-        for (fingerprints, _), indices in indices_by_rows.items()
+        for (fingerprints, *_), indices in indices_by_rows.items()
     ]
     return [cell for cell in cells if cell.groups]
 
 
-def rank_in_cells(cells: Sequence[Cell], summaries: Summaries, confidence: float) -> list[Ranking]:
+def _select_images(scored_rows: ScoredRows, options: Mapping[str, str]) -> ScoredRows | None:
+    """Count only the images that a cell has chosen, if the last command has recorded its choice."""
+    stored_rows = scored_rows.stored_rows
+    choice = {name: value for name, value in options.items() if name in IMAGE_OPTIONS}
+    entries = select_cell_scope(stored_rows.run, choice).entries if choice else ()
+    if not entries:
+        return None
+    chosen = {
+        (shard, key)
+        for keys_by_shard in {id(x.keys_by_shard): x.keys_by_shard for x in entries}.values()
+        for shard, keys in keys_by_shard.items()
+        for key in keys.to_pylist()
+    }
+    image_I, number_N = np.unique(stored_rows.image_N, return_inverse=True)
+    names = stored_rows.get_image_names(image_I)
+    is_chosen_N = np.array([(shard, key) in chosen for _, shard, key in names])[number_N]
+    return replace(
+        scored_rows,
+        counted_N=scored_rows.counted_N & is_chosen_N,
+        value_N=np.where(is_chosen_N, scored_rows.value_N, np.nan),
+    )
+
+
+def rank_in_cells(cells: Sequence[Cell], summarize: Summarize, confidence: float) -> list[Ranking]:
     """Compare all pairs of methods in each cell. The tests of an objective hold together."""
-    rankings = [_rank_objective(cells, x, summaries, confidence) for x in OBJECTIVES]
+    rankings = [_rank_objective(cells, x, summarize, confidence) for x in OBJECTIVES]
     return [ranking for ranking in rankings if ranking.methods]
 
 
@@ -305,12 +338,15 @@ def _average_ranks(results: Collection[Mapping[str, CellResult]]) -> dict[str, f
 
 
 def _rank_objective(
-    cells: Sequence[Cell], objective: str, summaries: Summaries, confidence: float
+    cells: Sequence[Cell], objective: str, summarize: Summarize, confidence: float
 ) -> Ranking:
     groups = {cell.name: cell.groups[objective] for cell in cells if objective in cell.groups}
     results = {
-        name: _list_results(group, summaries, cells[0].scored_rows.quantity, confidence)
-        for name, group in groups.items()
+        cell.name: _list_results(
+            groups[cell.name], summarize(cell.image_rows), cell.scored_rows.quantity, confidence
+        )
+        for cell in cells
+        if cell.name in groups
     }
     methods = list(dict.fromkeys(itertools.chain(*results.values())))
     n_tests = sum(math.comb(len(by_method), 2) for by_method in results.values())

@@ -318,10 +318,7 @@ def _describe_cells(aggregate: CurvesAggregate, metric: MetricRankings) -> list[
     if sharing and metric is sharing[0]:
         text = "Cells that are joined by + share their rows"
         if any(get_group_name(name) == "dataset" for x in metric.cells for name in x.options):
-            text += (
-                ", so their column covers all their images. To separate them, give each cell its "
-                "own dataset.name or out"
-            )
+            text += ", so their column covers all their images. To separate them, repeat the sweep"
         paragraphs.append(f"{text}.")
     return paragraphs
 

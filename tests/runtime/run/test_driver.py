@@ -31,18 +31,12 @@ from pixel_quorum.runtime.run.workers.pool import PoolActor, PoolJob
 from tests.support.actor_pools import FakeActorPool
 from tests.support.files import write_tar
 from tests.support.synthetic import make_curve_row
-from tests.support.worklists import scan_worklist
+from tests.support.worklists import FakeWork, scan_worklist
 
 ACTOR_DEATH = RayActorError(error_msg="killed")
 
 
-class ToyWork(SimpleNamespace):
-    kind = CURVES
-    adapts_to_load = False
-    expected_rows = [("moxi", "insertion")]
-    fingerprints = {"moxi": "f"}
-    order_fingerprints: dict = {}
-
+class ToyWork(FakeWork):
     def estimate_forwards(self, wanted, known):
         return 1
 
@@ -61,7 +55,8 @@ def make_driver(monkeypatch, tmp_path):
         images: int, actors: int = 1, window: int = 64, ready: bool = True, shared_gpus: int = 0
     ) -> Driver:
         tar = write_tar(tmp_path / "s.tar", {f"{i:03}.jpg": b"x" for i in range(images)})
-        work = ToyWork(data=Shards(name="toy", shards=str(tar)))
+        data = Shards(name="toy", shards=str(tar))
+        work = ToyWork(data=data, model=SimpleNamespace(name="fake"), fingerprints={"moxi": "f"})
         worklist = scan_worklist(RunDir(str(tmp_path / "unused"), CURVES), work)
         cluster = {"tries": 3, "image_deadline_s": 60, "grace_s": 5, "placement_timeout_s": 60}
         settings = {"out": str(tmp_path / "run"), "cluster": cluster}

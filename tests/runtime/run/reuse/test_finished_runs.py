@@ -1,5 +1,7 @@
 """A finished run is recognised without loading the model, unless an input has changed."""
 
+from dataclasses import replace
+
 import pytest
 from PIL import Image
 
@@ -31,9 +33,7 @@ def write_shard(path, *colours):
 def make_rows(*keys, **overrides) -> list[dict]:
     columns = {"shard": "x.tar"} | overrides
     return [
-        make_curve_row(key, "ab", objective=o, **columns)
-        for key in keys
-        for _, o in SUBWORK.expected_rows
+        make_curve_row(key, "ab", objective=o, **columns) for key in keys for o in RESULT.variants
     ]
 
 
@@ -43,10 +43,8 @@ def make_settings(tmp_path, monkeypatch):
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
     tar = write_shard(tmp_path / "x.tar", "red", "blue")
     run = write_parts(tmp_path / "run", (make_rows("red", "blue"), make_provenance("ab")))
-    stamps = ShardStamps(run)
-    for index, _ in Shards(name="x", shards=str(tar)).select_samples():
-        stamps.record(index, SUBWORK)
-    stamps.save()
+    images = list(Shards(name="x", shards=str(tar)).select_samples())
+    ShardStamps(run).record(replace(REQUEST, images=images))
 
     def settings(*overrides):
         required = ["dataset.name=x", f"dataset.shards={tar}", f"out={run.out}", "players=patch2"]

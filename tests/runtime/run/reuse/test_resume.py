@@ -17,7 +17,7 @@ from pixel_quorum.data.shards import Shards
 from pixel_quorum.runtime.run.crash_history import CrashHistory
 from pixel_quorum.runtime.run.reuse.stamps import ShardStamps
 from pixel_quorum.runtime.run.reuse.worklist import Worklist
-from pixel_quorum.runtime.run.schedule import CrashBisection, Span
+from pixel_quorum.runtime.run.schedule import CrashBisection
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance
 from tests.support.worklists import build_fake_work, scan_worklist
@@ -243,16 +243,13 @@ def test_suspects_are_restored_by_next_driver(tmp_path, shards):
 
     restored: CrashBisection = CrashBisection(3)
     second_history = open_history(restored)
-    rest = [
-        image for span in second_history.extract_suspects(spans) for image in span.list_images()
-    ]
+    rest = set(worklist.images) - second_history.extract_suspects()
     assert sorted(rest) == [(0, 0), (0, 2), (0, 3), (1, 1), (1, 3)]
     assert sorted(map(sorted, restored.groups)) == [[(0, 1), (1, 2)], [(1, 0)]]
     assert restored.deaths[1, 0] == 1
-    first_shard_spans = [span for span in spans if span.shard == 0]  # Shard 1 has no suspect left.
+    fewer = replace(worklist, images=[*worklist.images[:4], (1, 1)])  # Shard 1 has no suspect left.
     partly_restored: CrashBisection = CrashBisection(3)
-    list(open_history(partly_restored).extract_suspects([*first_shard_spans, Span(1, 1, 2)]))
+    CrashHistory(run, partly_restored, fewer).extract_suspects()
     assert sorted(map(sorted, partly_restored.groups)) == [[(0, 1)]] and not partly_restored.deaths
     run.remove(run.path("suspects.json"))
-    assert list(open_history(CrashBisection(3)).extract_suspects(spans)) == spans
-    assert Span(0, 0, 4) in spans
+    assert not open_history(CrashBisection(3)).extract_suspects()
