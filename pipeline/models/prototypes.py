@@ -17,6 +17,7 @@ from torch.nn.functional import normalize
 
 from ..core.system.error_messages import translate_errors
 from ..errors import UsageError
+from .weight_files.legacy_format import load_tensors
 
 CLASS_NAMES_KEY = "prototype_names"
 PROTOTYPE_FILE_ADVICE = "Give a .npy, .npz, .safetensors or .pt file with one (K, D) float matrix."
@@ -106,7 +107,8 @@ def _load_tensors(path: str) -> dict[str, Tensor]:
         arrays = {"prototypes": content} if isinstance(content, np.ndarray) else dict(content)
         return {name: torch.as_tensor(array) for name, array in arrays.items()}
     if extension in (".pt", ".pth"):
-        content = torch.load(path, map_location="cpu", weights_only=True)
+        with open(path, "rb") as file:
+            content = load_tensors(file)
         tensors = {"prototypes": content} if isinstance(content, Tensor) else dict(content)
         if not all(isinstance(value, Tensor) for value in tensors.values()):
             raise ValueError("The file holds values that are not tensors.")

@@ -23,6 +23,7 @@ from ...core.system.error_messages import format_one_line
 from ...errors import UsageError
 from ...models.downloads import describe_hub_error
 from ...models.transformers_utils import load_pretrained, use_transformers
+from ...models.weight_files.legacy_format import load_tensors
 from .disjoint_masks import convert_masks_to_regions
 from .regions import build_placeholder_regions
 from .view import View
@@ -189,7 +190,8 @@ def _load_generator(players: SegmentAnything) -> Any:
     assert players.checkpoint is not None
     network = sam.sam_model_registry[players.network]()
     try:
-        network.load_state_dict(torch.load(players.checkpoint, "cpu", weights_only=True))
+        with open(players.checkpoint, "rb") as file:
+            network.load_state_dict(load_tensors(file))
     except Exception as error:  # The file may be no checkpoint at all, or that of another network.
         raise UsageError(
             f"players.checkpoint={players.checkpoint}: The file holds no weights of "

@@ -4,7 +4,6 @@ A training checkpoint often holds objects whose classes are never imported here,
 loaded and saved again. Its pickle is therefore copied, and only the bytes of tensors are written.
 """
 
-import pickletools
 import shutil
 import struct
 import zipfile
@@ -20,7 +19,6 @@ from safetensors import safe_open
 from safetensors.torch import save_file
 from torch import UntypedStorage
 
-from ...core.system.torch_files import N_LEGACY_PICKLES
 from ...errors import RunError
 from .checkpoint_files import (
     INDEX_SUFFIX,
@@ -29,6 +27,7 @@ from .checkpoint_files import (
     load_checkpoint_file,
     load_pickle_safely,
 )
+from .legacy_format import COUNT_BYTES, list_storage_types, read_storage_keys, skip_headers
 from .weights import split_source
 
 LOCAL_HEADER = struct.Struct("<26x2H")
@@ -39,8 +38,6 @@ LOCAL_CRC_OFFSET = 14
 CENTRAL_CRC_OFFSET = 16
 DESCRIPTOR_SIGNATURE = b"PK\x07\x08"
 """If these bytes follow a member, its checksum comes next and is not in its local header."""
-LEGACY_COUNT_BYTES = 8
-"""Before PyTorch 1.6, each storage started with its number of elements."""
 
 
 class CheckpointCopy(NamedTuple):
@@ -130,32 +127,16 @@ def _skip_header(file: IO[bytes], offset: int, header: struct.Struct) -> int:
 
 def _write_legacy_storages(file: IO[bytes], storages: list[UntypedStorage]) -> None:
     """Overwrite the storages of the older format, where they follow a pickled list of keys."""
-    for _ in range(N_LEGACY_PICKLES - 1):
-        list(pickletools.genops(file))
+    skip_headers(file)
     bytes_by_key = _pair_with_keys(file, storages)
-    keys = [argument for _, argument, _ in pickletools.genops(file) if isinstance(argument, str)]
-    for key in keys:
-        file.seek(file.tell() + LEGACY_COUNT_BYTES)
+    for key in read_storage_keys(file):
+        file.seek(file.tell() + COUNT_BYTES)
         file.write(bytes_by_key[key])
 
 
 def _pair_with_keys(pickled: IO[bytes], storages: list[UntypedStorage]) -> Mapping[str, memoryview]:
-    """Return the bytes of each storage by its key in the file. The pickle is scanned, not run.
-
-    A pickle refers to a storage by a tuple in which the key is the only text of digits.
-    """
-    keys, memo = [], {}
-    value = last_digits = None
-    for opcode, argument, _ in pickletools.genops(pickled):
-        if opcode.name.endswith("PUT"):
-            memo[argument] = value
-            continue
-        value = memo[argument] if opcode.name.endswith("GET") else argument
-        if isinstance(value, str) and value.isdecimal():
-            last_digits = value
-        elif opcode.name == "BINPERSID":
-            keys.append(last_digits)
+    """Return the bytes of each storage by its key in the file."""
     return {
         key: torch.empty(0, dtype=torch.uint8).set_(storage).numpy().data
-        for key, storage in zip(dict.fromkeys(keys), storages, strict=True)
+        for key, storage in zip(list_storage_types(pickled), storages, strict=True)
     }

@@ -1,8 +1,6 @@
 """Open checkpoint files of all common formats without running any code that they contain."""
 
 import json
-import pickletools
-import zipfile
 from collections import ChainMap, OrderedDict
 from collections.abc import Sequence
 from pathlib import Path
@@ -15,8 +13,9 @@ from torch.serialization import get_unsafe_globals_in_checkpoint, safe_globals
 
 from ...core.system.error_messages import format_one_line
 from ...core.system.foreign_models import explain_trainer_file
-from ...core.system.torch_files import N_LEGACY_PICKLES, detect_torch_file_kind
+from ...core.system.torch_files import detect_torch_file_kind
 from ...errors import MultilineUsageError, UsageError
+from .legacy_format import load_tensors, repack_legacy_file
 from .numpy_values import NUMPY_REPLACEMENTS
 
 INDEX_SUFFIX = ".index.json"
@@ -140,17 +139,11 @@ def _load_weights_only(path: str) -> LoadedPickle:
         storages.append(storage)
         return storage
 
-    return LoadedPickle(torch.load(path, map_location=keep_on_cpu, weights_only=True), storages)
+    with open(path, "rb") as file:
+        return LoadedPickle(load_tensors(file, keep_on_cpu), storages)
 
 
 def _list_pickled_globals(path: str) -> list[str]:
     """Return the dotted names of the classes and functions in a file that PyTorch may reject."""
-    if zipfile.is_zipfile(path):
-        return get_unsafe_globals_in_checkpoint(path)
     with open(path, "rb") as file:
-        return [
-            str(argument).replace(" ", ".").replace("__builtin__.", "builtins.")
-            for _ in range(N_LEGACY_PICKLES)
-            for opcode, argument, _ in pickletools.genops(file)
-            if opcode.name == "GLOBAL"
-        ]
+        return get_unsafe_globals_in_checkpoint(repack_legacy_file(file))
