@@ -113,7 +113,6 @@ assert len(pixel_quorum.__path__) == 1
 
 
 @pytest.mark.parametrize("category", [DeprecationWarning, FutureWarning])
-def test_the_tests_notice_a_deprecation_that_our_own_code_causes(category):
-    warnings.warn_explicit("It will change.", category, "theirs.py", 1, module="torch")
+def test_a_deprecation_fails_a_test(category):
     with pytest.raises(category):
-        warnings.warn_explicit("It will change.", category, "ours.py", 1, "pixel_quorum.api")
+        warnings.warn_explicit("It will change.", category, "theirs.py", 1, module="torch")

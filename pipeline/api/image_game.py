@@ -59,7 +59,7 @@ class ValueFunction:
             ValueError: If the shape of `coalitions_CN` is not (C, `n_players`).
         """
         if isinstance(coalitions_CN, Tensor):
-            coalitions_CN = coalitions_CN.cpu()
+            coalitions_CN = coalitions_CN.numpy(force=True)
         visible_CN = torch.from_numpy(np.array(coalitions_CN, dtype=bool))
         if visible_CN.ndim != 2 or visible_CN.shape[1] != self.n_players:
             raise ValueError(

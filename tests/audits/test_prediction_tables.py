@@ -220,7 +220,7 @@ def test_a_single_score_with_two_readings_is_refused(columns, message):
 @pytest.mark.parametrize("footer", [["Total", *P_NK.sum(0)], [None, "a", "b", "c"]])
 def test_a_row_without_an_image_changes_no_score(footer):
     frame = pd.DataFrame({"path": PATHS} | SCORES["prefix"])
-    frame.loc[len(frame)] = footer
+    frame = pd.concat([frame, pd.DataFrame([footer], columns=frame.columns)], ignore_index=True)
     model, result = load(frame)
     assert look_up(model)[1] == pytest.approx(P_NK, abs=1e-5)
     assert result.reading == (

@@ -110,7 +110,7 @@ def test_show_draws_an_image_to_the_requested_file_and_resolution(run, capsys):
     assert path == run.path("shown", "a.png")
     with Image.open(path) as figure:
         size = figure.size
-        assert figure.format == "PNG" and len(set(figure.convert("L").getdata())) > 50
+        assert figure.format == "PNG" and len(set(figure.convert("L").get_flattened_data())) > 50
     call_job(show, f"out={run.out}", "key=a", "only=[moxi]", "dpi=65", f"file={run.out}/x.png")
     with Image.open(f"{run.out}/x.png") as small_figure:
         assert small_figure.width == pytest.approx(size[0] / 2, abs=1)

@@ -250,7 +250,9 @@ def crops(photographs, tmp_path_factory) -> dict[str, str]:
             image = decode_image(encoded)
             width, height = (int(0.7 * side) for side in image.size)
             for index in range(count):
-                x, y = rng.integers(0, image.width - width), rng.integers(0, image.height - height)
+                x, y = (
+                    int(rng.integers(0, n)) for n in (image.width - width, image.height - height)
+                )
                 crop = image.crop((x, y, x + width, y + height))
                 members[f"{label}-{index}.jpg"] = encode(crop)
                 members[f"{label}-{index}.cls"] = str(label).encode()

@@ -31,6 +31,8 @@ PROVENANCE = make_provenance("f", dataset=None)
 PART = parts.serialize_table(
     parts.build_table([make_curve_row(k, "f") for k in "abc"], PROVENANCE, SCHEMA)
 )
+FOOTER_START = len(PART) - 8 - int.from_bytes(PART[-8:-4], "little")
+"""Parquet has checksums only for the pages, which come before it."""
 edits = st.lists(
     st.tuples(st.integers(0, len(PART) - 1), st.binary(max_size=8), st.integers(0, 8)),
     min_size=1,
@@ -150,7 +152,7 @@ def test_rejected_rewrite_plan_removes_no_part(tmp_path, content):
 
 @pytest.mark.thorough
 @fuzz_settings(100)
-@given(offset=st.integers(4, len(PART) // 4), bit=st.integers(0, 7))
+@given(offset=st.integers(4, FOOTER_START - 1), bit=st.integers(0, 7))
 def test_flipped_bit_is_detected_or_harmless(tmp_path, offset, bit):
     content = bytearray(PART)
     content[offset] ^= 1 << bit

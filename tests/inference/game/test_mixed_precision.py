@@ -2,7 +2,6 @@
 
 import json
 
-import numpy as np
 import pytest
 import timm
 import torch
@@ -104,7 +103,7 @@ def test_the_rounding_of_an_additive_network_is_not_confirmed_as_an_interaction(
     arguments = {"transform": TRANSFORM, "output": "scalar", "precision": "mixed"}
     result = explain(network, IMAGES, method="banzhaf_pairs", grid=2, **arguments)
     for attributions in result.attributions:
-        assert np.abs(attributions["insertion"].pairs).max() > 1e-5
+        assert abs(attributions["insertion"].pairs).max() > 1e-5
         assert not PairDetails.parse(attributions["insertion"].details).confirmed_pairs
 
 
