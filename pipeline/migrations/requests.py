@@ -5,7 +5,7 @@ Such a release has recorded only its last command, when that ended, and the gaps
 
 import json
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 JOIN_FILE = "scope/joined-gaps.json"
@@ -61,3 +61,43 @@ def guess_variants(
     """
     all_variants = set().union(*variants_by_fingerprint.values()) or {None}
     return sorted(variants_by_fingerprint.get(fingerprint) or all_variants, key=str)
+
+
+def guess_fingerprint(
+    method: str,
+    config: Mapping[str, Any],
+    candidates: Iterable[tuple[Mapping[str, Any], Mapping[str, str]]],
+    select: Callable[[Mapping[str, Any]], Mapping[str, Any]],
+) -> str:
+    """Guess the fingerprint of a method of which a killed command has only left `config.yaml`.
+
+    Args:
+        method: The method's name.
+        config: The settings of the command.
+        candidates: The settings and the fingerprints of the stored results, best first.
+        select: Keeps the settings that affect rows.
+    """
+
+    def reduce(settings: Mapping[str, Any]) -> dict[str, Any]:
+        kept = {key: x for key, x in select(settings).items() if key != "findings"}
+        kept["methods"] = settings.get("methods", {}).get(method)
+        for metric in settings.get("metrics", {}).values():  # Its name does not matter.
+            kept["metrics"] = metric
+        if model := settings.get("model"):  # Both values of `output` give the same rows.
+            kept["model"] = {**model, "output": model.get("output") or "softmax"}
+        kept["engine"] = {"precision": settings.get("engine", {}).get("precision")}
+        # Orders from another run are identified by their fingerprints, not by that run's location.
+        kept["orders"] = (settings.get("orders") or {}).get("fingerprints")
+        return kept
+
+    for settings, fingerprints in candidates:
+        if method in fingerprints and _are_compatible(reduce(settings), reduce(config)):
+            return fingerprints[method]
+    return f"{method}, not computed yet"
+
+
+def _are_compatible(first: Any, second: Any) -> bool:
+    """Return whether nested settings agree on the keys that both have. A new key may be absent."""
+    if isinstance(first, Mapping) and isinstance(second, Mapping):
+        return all(_are_compatible(first[key], second[key]) for key in first.keys() & second.keys())
+    return first == second

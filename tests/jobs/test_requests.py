@@ -53,7 +53,7 @@ def test_a_stopped_run_covers_both_classes_and_is_incomplete_until_it_is_repeate
     drivers, evaluate = [], Driver.evaluate
     with monkeypatch.context() as patch:
         patch.setattr(Driver, "evaluate", lambda self: drivers.append(self) or evaluate(self))
-        patch.setattr("pixel_quorum.runtime.run.driver.TICK_INTERVAL_S", 0.0)
+        patch.setattr("pixel_quorum.runtime.run.driver.TICK_INTERVAL_S", 0.01)
         stop_when(patch, lambda: drivers and drivers[0].schedule.done >= 15)
         with pytest.raises(RunError, match=f"of {N_IMAGES} images are done"):
             run_job_inline("run", "pets", *SETTINGS)
@@ -107,13 +107,17 @@ def test_each_cell_of_a_sweep_over_images_has_the_mean_of_its_own_images(axis):
         settings = run_command.main.settings(["pets", *SETTINGS, *axis[:-1], f"{option}={value}"])
         expected.append(np.mean([aucs[ref.key] for ref in build_dataset(settings).index()]))
     with Path("run/tables/cells.csv").open(encoding="utf-8-sig") as file:
-        lines = [
+        (line,) = (
             x
             for x in csv.DictReader(file)
             if (x["method"], x["objective"]) == ("random_0", "insertion")
-        ]
-    assert [float(line["mean"]) for line in lines] == pytest.approx(expected)
-    assert all(float(x["low"]) < float(x["mean"]) < float(x["high"]) for x in lines)
+        )
+    low, mean, high = (
+        np.array([float(x) for name, x in line.items() if name.startswith(f"{column}/")])
+        for column in ("low", "value", "high")
+    )
+    assert mean == pytest.approx(expected)
+    assert (low < mean).all() and (mean < high).all()
 
 
 def test_the_images_of_a_table_are_mixed_but_share_reads_of_their_row_groups():

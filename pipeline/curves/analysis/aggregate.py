@@ -4,7 +4,7 @@ A group is the set of rows with one fingerprint and one objective. The tables of
 need only the rows' values, so they are complete before any curve is read.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 

@@ -146,7 +146,7 @@ class MethodVersions:
     def _find_superseded(self) -> set[str]:
         """Return the fingerprints of rows joined earlier that their source has since replaced."""
         target = self._index.target
-        joined = {(request.location, request.fingerprint) for request in target.join_requests}
+        joined = {(request.source, request.fingerprint) for request in target.requests}
         return {
             fingerprint
             for first, second, _, fingerprints in _iter_differences(self._computations)

@@ -4,7 +4,8 @@ A good order in which to read the modules:
 
 1. `session`: one run from start to end. Its runs share a `locked_directory`, a `driver_model` and a
    `session_display`.
-2. `plan`: the requested results. The package `user_code` adds the version of the user's code.
+2. `request`: the requested results and images. The package `user_code` adds the version of the
+   user's code.
 3. The package `reuse`: which stored rows count, and which images lack rows.
 4. `schedule`: which worker gets which images.
 5. `driver`: the event loop that carries out the schedule, after any `speed_advice`.

@@ -9,6 +9,7 @@ from typing import Any
 
 import yaml
 
+from ...core.components.run_settings import select_row_settings
 from ...core.storage import RunDir, Storage
 from ...core.storage.joined import JoinedDatasets
 from ...core.storage.provenance import StoredSettings, keep_distinct_settings
@@ -22,12 +23,12 @@ from ...core.storage.requests import (
 )
 from ...core.storage.scope import RowScope, load_last_scope
 from ...core.system.error_messages import format_one_line
-from ...data import build_dataset
+from ...data import build_dataset, get_dataset_fingerprint_settings
 from ...data.listings import PATH_SETTINGS
 from ...errors import UsageError
-from ...migrations.requests import guess_variants
+from ...migrations.requests import guess_fingerprint, guess_variants
 from ...migrations.settings import upgrade_settings
-from ...studies.base import get_study_name
+from ...studies.base import get_study_name, list_method_names
 from .survey import PartSurvey
 
 Settings = Mapping[str, Any]
@@ -76,6 +77,8 @@ def collect_requests(
     distinct = keep_distinct_settings(stored for survey in surveys for stored in survey.settings)
     stored_settings = list(filter(_is_valid, distinct))
     last = list_requested(load_last_scope(run, run.kind) or RowScope())
+    if not last:
+        stored_settings += [_guess(x, stored_settings) for x in read_last_accepted_settings(run)]
     wanted = {x for stored in stored_settings for x in stored.fingerprints.values()}
     wanted |= {request.fingerprint for request in last}
     requests = [x for x in load_requests(run) if x.images is not None and x.fingerprint in wanted]
@@ -90,6 +93,24 @@ def collect_requests(
                 images = select_images(json.dumps(stored.dataset, sort_keys=True))
                 requests.append(replace(result, variants=variants, images=images))
     return requests
+
+
+def _guess(config: Settings, stored_settings: Sequence[StoredSettings]) -> StoredSettings:
+    """Pair the settings of a command that has recorded no request with fingerprints."""
+    candidates = [
+        ({**x.command_settings, "methods": x.methods}, x.fingerprints)
+        for x in sorted(stored_settings, key=lambda x: x.schema_version, reverse=True)
+    ]
+    fingerprints = {
+        method: guess_fingerprint(method, config, candidates, _select_fingerprinted)
+        for method in list_method_names(config)
+    }
+    return StoredSettings(dataset=config["dataset"], fingerprints=fingerprints)
+
+
+def _select_fingerprinted(settings: Settings) -> Settings:
+    dataset = get_dataset_fingerprint_settings(settings["dataset"])
+    return {**select_row_settings(settings), "dataset": dataset}
 
 
 def _select_images(

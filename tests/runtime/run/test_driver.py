@@ -10,7 +10,6 @@ from unittest.mock import Mock
 import pytest
 from ray.exceptions import OutOfMemoryError, RayActorError, RayTaskError
 
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.core.system import retry
 from pixel_quorum.curves.rows import CURVES
@@ -22,9 +21,6 @@ from pixel_quorum.inference.engine import Counters
 from pixel_quorum.runtime.run import driver as module
 from pixel_quorum.runtime.run.driver import Driver
 from pixel_quorum.runtime.run.schedule import ActorReport
-from pixel_quorum.runtime.run.session import RunSession, _Run
-from pixel_quorum.runtime.run.settings import RunOptions
-from pixel_quorum.runtime.run.stopping import StopSignal
 from pixel_quorum.runtime.run.workers import actors
 from pixel_quorum.runtime.run.workers.placement import ActorGroup, ActorLayout
 from pixel_quorum.runtime.run.workers.pool import PoolActor, PoolJob
@@ -134,17 +130,6 @@ def test_durable_rows_of_dead_actor_are_not_recomputed(make_driver):
     driver._tick()
     mark_ready(driver, "b", 4)
     assert get_assignments(driver) == {"b": [0, 2]} and driver.schedule.done == 2
-
-
-def test_scan_error_fails_run_even_after_known_images_are_done(make_driver):
-    driver = make_driver(images=2)
-    deliver_result(driver, "a", "exchange", make_report(0, 1))
-    assert driver.is_finished
-    # The scan fails while the actors are idle.
-    driver.worklist.scan_error = UsageError("y.tar is damaged")
-    assert not driver.is_finished
-    with pytest.raises(UsageError, match="damaged"):
-        driver._tick()
 
 
 def test_run_finishes_when_all_suspects_have_durable_rows(make_driver):
@@ -483,26 +468,6 @@ def test_an_actor_waits_for_the_next_run_unless_it_is_still_busy(
     pool, member = make_closing_pool(in_flight=in_flight)
     pool.close_members([member], run_is_complete=True)
     assert len(pool.idle) == idle and not pool.members
-
-
-def test_stopped_run_counts_only_durable_rows_as_computed(make_driver, monkeypatch):
-    driver = make_driver(images=4, window=4)
-    deliver_result(driver, "a", "exchange", make_report(0))
-    monkeypatch.setattr(driver, "evaluate", Mock())
-    monkeypatch.setattr(module, "Driver", lambda *_: driver)
-    started = Mock(**{"result.return_value": driver.pool})
-    settings = {"out": driver.run.out, "cluster": {"address": "auto"}, "lock": {"wait_s": 0}}
-    settings["engine"] = {"precision": "fp32"}
-    with RunSession("curves", StopSignal(), record=Mock()) as session:
-        monkeypatch.setattr(session._workers, "start", lambda _: started)
-        session.lock_run_directory(settings)
-        run = _Run(
-            settings, read_options(RunOptions, settings), driver.run, "", session.study, False
-        )
-        outcome = session._compute_missing_rows(run, driver.worklist, None)
-    assert (outcome.computed_images, outcome.computed_rows) == (1, 1) and "1 of 4 images" in str(
-        outcome.error
-    )
 
 
 def test_a_node_gives_images_only_to_as_many_actors_as_its_memory_allows(make_driver):

@@ -2,6 +2,7 @@
 
 import json
 import threading
+from dataclasses import replace
 from types import SimpleNamespace
 
 import numpy as np
@@ -125,13 +126,15 @@ def write_finished_run(out, gap=0.2):
     )
 
 
-def test_early_stopping_knows_when_a_lower_auc_is_better(tmp_path, work):
+def test_early_stopping_knows_when_a_lower_auc_is_better(tmp_path, work, monkeypatch):
     """Monotonicity inserts the least important players first, so a small AUC is good."""
     rows = [row | {"measure": "monotonicity"} for key in KEYS for row in make_pair(key)]
     judge = {"_target_": "pixel_quorum.attribution.metrics.monotonicity.Monotonicity"}
     write_parts(tmp_path / "run", (rows, make_provenance("x", judge=judge) | FINGERPRINTS))
-    judged_work = SimpleNamespace(**vars(work), metric=Monotonicity())
-    assert make_stopper(tmp_path / "run", judged_work).finish().verdict == "worse"
+    provenance = {"more_is_better": Monotonicity.more_is_better}
+    results = [replace(result, provenance=provenance) for result in work.list_results()]
+    monkeypatch.setattr(type(work), "list_results", lambda _: results)
+    assert make_stopper(tmp_path / "run", work).finish().verdict == "worse"
 
 
 @pytest.mark.slow

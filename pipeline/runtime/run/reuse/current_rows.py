@@ -50,8 +50,10 @@ class CurrentRows:
         """Check whether nothing has to be changed, asked or computed."""
         with translate_write_errors(self._run.out):
             stored = self._reader.read_for_samples(self.request)
-        is_idle = not any(reconcile(self.request, stored, Evidence(), "before_run"))
-        return is_idle and bool(self.request.n_images)
+        if any(reconcile(self.request, stored, Evidence(), "before_run")):
+            return False
+        counts = [shard.stored.row_counts_nW for shard in self.subtract().shards]
+        return bool(self.request.n_images) and all((x <= 1).all() for x in counts)
 
     def subtract(self, work: Work | None = None) -> Balance:
         """Subtract the stored rows from the request. A work adds the orders that it borrows."""

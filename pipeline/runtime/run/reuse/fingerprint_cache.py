@@ -125,6 +125,7 @@ def save_cached_request(storage: Storage, cache_key: str | None, request: Reques
         is_stored = cache.get(cache_key, {}).get("split_stamp") == request.split_stamp
         if cache_key is not None and not is_stored and not (request.code or request.trials):
             entry = asdict(replace(request, images=(), settings={}))
+            del entry["images"]
             recent = dict([*cache.items(), (cache_key, entry)][-MAX_CACHE_ENTRIES:])
             storage.write(storage.path(CACHE_FILE), json.dumps(recent).encode())
     except Exception as error:

@@ -171,8 +171,7 @@ def test_resume_recomputes_images_that_are_decoded_differently(tmp_path):
     affected = {"b": encode(photo, exif=tag), "c": encode(image_16_bit, "PNG", transparency=0)}
     pack(path, "abc", a=encode(photo), **affected)
     stored, out = make_work([str(path)], one="f1"), tmp_path / "run"
-    stored.data = replace(stored.data, exif=False)
-    stored.read_sample = stored.data.read
+    stored = replace(stored, data=replace(stored.data, exif=False))
     # This imitates the first release.
     legacy_row = make_row("x", "c", "one", stored, content="0" * 16)
     commit(out, make_row("x", "a", "one", stored), make_row("x", "b", "one", stored), legacy_row)
