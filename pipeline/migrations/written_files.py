@@ -1,4 +1,4 @@
-"""Recognise the files of the releases that kept no receipts of what they wrote."""
+"""Recognise the files of the releases that kept no receipts, or kept them in a hidden folder."""
 
 import posixpath
 import re
@@ -16,7 +16,7 @@ _RUN_FILES = {
         r"|(split_by_unit|located_boxes)\.csv|(curves|audit)\.log"
         r"|(summary|sweep|audit|findings|failure_groups|undesirable|checkpoints)\.(csv|parquet)"
         r"|(curves|comparisons|edits|standings|ranks|interactions|method_styles|profiles|agreement"
-        r"|by_attribute|concepts)\.parquet"
+        r"|by_attribute|concepts|scores|annotations|extremes)\.parquet"
     ),
     "tables": r".*\.(txt|csv|md|tex)",
     "report": r"(index|drift|reevaluation)\.html|verdict\.json",
@@ -34,6 +34,8 @@ _RUN_FILES = {
 _CONTENTS = {
     "config.yaml": rb"(?m)^out: ",
     "summary.csv": rb"\A.*\bmethod\b",
+    "scores.parquet": rb"fingerprint",
+    "annotations.parquet": rb"(?s)shard.*stamp",
     "report/index.html": rb"pixelQuorum|Pixel Quorum",
 }
 """What our files hold, for the names that a training also uses."""

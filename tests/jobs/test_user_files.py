@@ -11,6 +11,7 @@ import pytest
 from PIL import Image
 
 from pixel_quorum.core.storage import RunDir, Storage
+from pixel_quorum.core.storage.written_files import RECEIPT_FOLDERS
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.run.reuse.lock import Lock
@@ -120,7 +121,9 @@ def test_each_file_of_a_run_is_found_before_computing():
     names = [
         name
         for name in read_files("finished")
-        if not name.startswith((".", "results/", "lock/", "staging/", "code/trials/"))
+        if not name.startswith(
+            (".", "file-receipts/", "results/", "lock/", "staging/", "code/trials/")
+        )
     ]
     assert len(names) > 15
     for name in names:
@@ -159,14 +162,40 @@ def test_unrelated_files_stay_and_do_not_stop_a_repeated_command():
 
 @pytest.mark.parametrize("name", ["drift.csv", "summary.csv", "tables/results.tex"])
 def test_directory_without_receipts_continues_and_protects_later_files(name):
-    shutil.copytree("finished", "out", ignore=shutil.ignore_patterns(".pixel-quorum"))
+    shutil.copytree("finished", "out", ignore=shutil.ignore_patterns(*RECEIPT_FOLDERS))
     storage = Storage("out")
-    storage.write(storage.path("summary.parquet"), b"new")
+    for own_name in ("summary.parquet", "scores.parquet"):
+        storage.write(storage.path(own_name), b"new")
     put_file(f"out/{name}")
     storage = Storage("out")
     with pytest.raises(UsageError, match="would be replaced"):
         storage.write(storage.path(name), b"new")
     storage.write(storage.path("config.yaml"), b"new")
+
+
+@pytest.mark.parametrize(
+    "name", ["summary.csv", "scores.parquet", "tables/results.tex", "drift.md"]
+)
+def test_copy_without_hidden_files_still_tells_our_files_from_the_users(name):
+    shutil.copytree("finished", "out", ignore=shutil.ignore_patterns(".*"))
+    put_file(f"out/{name}")
+    storage = Storage("out")
+    with pytest.raises(UsageError, match="would be replaced"):
+        storage.write(storage.path(name), b"new")
+    for other in {"summary.csv", "scores.parquet", "config.yaml", "dataset.txt"} - {name}:
+        storage.write(storage.path(other), b"new")
+
+
+def test_hidden_receipts_stay_valid_when_a_command_is_recorded():
+    storage = Storage("out")
+    for name in ("a.csv", "b.csv", "command.txt"):
+        storage.write(storage.path(name), b"1")
+    shutil.rmtree("out/.pixel-quorum")
+    put_file("out/b.csv")
+    storage = Storage("out")
+    storage.write(storage.path("a.csv"), b"2")
+    with pytest.raises(UsageError, match="would be replaced"):
+        storage.write(storage.path("b.csv"), b"2")
 
 
 @pytest.mark.parametrize("out", ["out", "memory://user-files/out"])

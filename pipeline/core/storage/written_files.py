@@ -4,6 +4,9 @@ Before a file is written, it gets a receipt, which is an empty file in `<directo
 The receipt is named after the hashes of the file's name and content. A file that the user has
 edited or replaced therefore has no receipt. Receipts are only created and deleted, never changed,
 so commands that write at the same time need no lock.
+
+Many ways of copying skip a hidden folder. Once a directory has the record of a command, its
+receipts are therefore kept in the visible folder `file-receipts`.
 """
 
 import hashlib
@@ -22,9 +25,10 @@ from ..system.retry import call_with_retries
 
 Directory = Any
 """A `Storage`, whose module imports this one."""
-RECEIPTS_FOLDER = ".pixel-quorum"
+RECEIPT_FOLDERS = VISIBLE_FOLDER, HIDDEN_FOLDER = "file-receipts", ".pixel-quorum"
 EARLIER_RECEIPTS_FILE = "earlier.json"
-"""The receipts of the files that an earlier release had written, before the first receipt."""
+"""The receipts of the files that we had written before a folder got its first receipt."""
+COMMAND_RECORDS = ("config.yaml", "command.txt", "repair.json")
 _KNOWN_BY_NAME = re.compile(r".*\.json|.*\.tar(\.index)?|command\.txt")
 """The receipts of these files ignore the content. A command repairs or extends such a file."""
 _UNIQUE_NAME = re.compile(
@@ -58,7 +62,7 @@ class WrittenFiles:
 
     def __init__(self, storage: Directory):
         self._storage = storage
-        self._has_stored_earlier_receipts = False
+        self._earlier_receipts: dict[str, set[str]] = {}
 
     def check_replaceable(self, patterns: Iterable[str]) -> None:
         """Raise `ForeignFileError` if a file of the user matches a glob such as `scope/*.json`."""
@@ -73,16 +77,16 @@ class WrittenFiles:
 
     def write(self, name: str, content: bytes) -> None:
         """Write a file with its receipt, or raise `ForeignFileError` if it is the user's."""
-        self._store_earlier_receipts()
+        folder = self._open_folder(is_command_record=name in COMMAND_RECORDS)
         old_receipt, is_foreign = self._inspect(name)
         if is_foreign and self._read(name) != content:
             raise ForeignFileError(self._storage.location(name))
-        receipt = _name_receipt(name, lambda: content)
+        receipt = f"{folder}/{_name_receipt(name, lambda: content)}"
         if receipt != old_receipt:
-            self._storage.overwrite(self._storage.path(RECEIPTS_FOLDER, receipt), b"")
+            self._storage.overwrite(self._storage.path(receipt), b"")
         self._storage.overwrite(self._storage.path(name), content)
         if old_receipt and old_receipt != receipt:
-            self._storage.delete(self._storage.path(RECEIPTS_FOLDER, old_receipt))
+            self._storage.delete(self._storage.path(old_receipt))
 
     def remove(self, name: str) -> None:
         """Remove a file with its receipt. A file of the user stays."""
@@ -90,38 +94,53 @@ class WrittenFiles:
         if not is_foreign:
             self._storage.delete(self._storage.path(name))
         if receipt:
-            self._storage.delete(self._storage.path(RECEIPTS_FOLDER, receipt))
+            self._storage.delete(self._storage.path(receipt))
 
     def _inspect(self, name: str) -> tuple[str | None, bool]:
-        """Return the receipt that a file has in the folder, and whether the file is the user's."""
+        """Return the path of a file's own receipt, and whether the file is the user's."""
         for _ in range(2):  # Another command may replace the file and its receipt in between.
             receipt = _name_receipt(name, lambda: self._read(name))
             if receipt is None:
                 return None, False
-            if self._read(posixpath.join(RECEIPTS_FOLDER, receipt)) is not None:
-                return receipt, False
-            if receipt in self._earlier_receipts or not self._exists(name):
+            for path in (f"{folder}/{receipt}" for folder in RECEIPT_FOLDERS):
+                if self._read(path) is not None:
+                    return path, False
+            if not self._exists(name) or receipt in self._list_earlier_receipts():
                 return None, False
         return None, not is_earlier_output(name, self._read)
 
-    @cached_property
-    def _earlier_receipts(self) -> set[str]:
-        stored = self._read(posixpath.join(RECEIPTS_FOLDER, EARLIER_RECEIPTS_FILE))
-        with suppress(ValueError, TypeError):
-            receipts = set(json.loads(stored or b""))
-            self._has_stored_earlier_receipts = True
-            return receipts
-        names = list_earlier_files(self._list_folder, self._read)
-        return set(filter(None, (_name_receipt(x, lambda x=x: self._read(x)) for x in names)))
+    @property
+    def _folder(self) -> str:
+        """The folder that gets new receipts. The visible folder stays in use once it exists."""
+        return HIDDEN_FOLDER if self._read_earlier_file(VISIBLE_FOLDER) is None else VISIBLE_FOLDER
 
-    def _store_earlier_receipts(self) -> None:
-        """Fix which files count as those of an earlier release. Later files need receipts."""
-        content = json.dumps(sorted(self._earlier_receipts)).encode()
-        if not self._has_stored_earlier_receipts:
-            path = self._storage.path(RECEIPTS_FOLDER, EARLIER_RECEIPTS_FILE)
+    def _open_folder(self, *, is_command_record: bool) -> str:
+        """Return the folder for a new receipt, after fixing which files need none in it."""
+        folder = VISIBLE_FOLDER if is_command_record else self._folder
+        if self._read_earlier_file(folder) is None:
+            hidden = set(self._list_folder(HIDDEN_FOLDER)) - {EARLIER_RECEIPTS_FILE}
+            receipts = self._earlier_receipts[folder] = self._list_earlier_receipts() | hidden
+            path = self._storage.path(folder, EARLIER_RECEIPTS_FILE)
+            content = json.dumps(sorted(receipts)).encode()
             with suppress(FileExistsError):
                 call_with_retries(lambda: self._storage.create(path, content))
-            self._has_stored_earlier_receipts = True
+        return folder
+
+    def _list_earlier_receipts(self) -> set[str]:
+        stored = self._read_earlier_file(self._folder)
+        return self._receipts_of_earlier_release if stored is None else stored
+
+    def _read_earlier_file(self, folder: str) -> set[str] | None:
+        if folder not in self._earlier_receipts:
+            stored = self._read(f"{folder}/{EARLIER_RECEIPTS_FILE}")
+            with suppress(ValueError, TypeError):
+                self._earlier_receipts[folder] = set(json.loads(stored or b""))
+        return self._earlier_receipts.get(folder)
+
+    @cached_property
+    def _receipts_of_earlier_release(self) -> set[str]:
+        names = list_earlier_files(self._list_folder, self._read)
+        return set(filter(None, (_name_receipt(x, lambda x=x: self._read(x)) for x in names)))
 
     def _list_folder(self, folder: str) -> list[str]:
         with suppress(NotADirectoryError):

@@ -20,6 +20,7 @@ from pixel_quorum import compare_methods, load_comparison
 from pixel_quorum.api.references import compute_reference
 from pixel_quorum.core.storage import Storage, open_rows
 from pixel_quorum.core.storage.trials import compare_trials, read_trials
+from pixel_quorum.core.storage.written_files import RECEIPT_FOLDERS
 from pixel_quorum.curves.build import build
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
@@ -510,7 +511,8 @@ def test_lasting_patch_is_refused_if_it_changes_the_baselines(changes_gradient, 
 def list_as_patched():
     """Record all orders as falsified, as version 0.5 did with a warning."""
     orders = pq.read_table("run/results")["order_fingerprint"].unique().to_pylist()
-    shutil.rmtree("run/.pixel-quorum")  # That version kept no receipts.
+    for folder in RECEIPT_FOLDERS:  # That version kept no receipts.
+        shutil.rmtree(f"run/{folder}", ignore_errors=True)
     Path("run/code").mkdir(exist_ok=True)
     Path("run/code/patched-orders.json").write_text(json.dumps(orders))
 
