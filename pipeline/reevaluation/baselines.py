@@ -26,6 +26,7 @@ from ..core.storage.extracts import copy_rows
 from ..core.storage.trials import copy_trials
 from ..core.storage.versions import VersionRecord
 from ..core.system.credentials import redact_secrets
+from ..core.system.hidden_settings import restore_settings
 from ..curves.analysis.row_settings import read_row_settings
 from ..curves.comparison.matching import filter_rows
 from ..data.description import join_examples
@@ -107,6 +108,7 @@ def load_baseline(
     `directory` holds the pointer files. `where` selects rows, and is ignored for a promoted name.
     """
     if pointer := read_pointer(directory, name):
+        pointer = replace(pointer, run=restore_settings(pointer.run, "baseline"))
         return _follow_pointer(pointer, kind) if pointer.fingerprints else pointer
     run = RunDir(name, kind)
     if not run.list_parts():

@@ -19,7 +19,7 @@ from fsspec.implementations.local import LocalFileSystem
 from ...errors import UsageError
 from ...migrations import ranked_orders, sampled_curves, version2
 from ...migrations.provenance import upgrade_provenance
-from ..system.credentials import redact_secrets
+from ..system.credentials import list_secret_values, redact_secrets
 from ..system.error_messages import format_one_line
 from .footers import OTHERS_KEY, build_footer, select_provenances, split_footer
 
@@ -44,7 +44,7 @@ def build_table(
     """
     columns = {name: [row.get(name) for row in rows] for name in schema.names}
     if "error" in columns:
-        columns["error"] = redact_secrets(columns["error"])
+        columns["error"] = redact_secrets(columns["error"], list_secret_values(in_error=True))
     schema = schema.with_metadata({METADATA_KEY: encode_metadata(metadata)})
     return pa.Table.from_pydict(columns, schema=schema)
 

@@ -1,8 +1,9 @@
 """Keep credentials out of everything that a command records or prints.
 
 No list of secrets can be complete, so the places that can hold one are hidden whole: the arguments
-of a `pipe:` command, and the user information and the query of a URL. Only settings and environment
-variables are recognised by their names.
+of a `pipe:` command, and the user information and the query of a URL. `secret_values` decides about
+settings and environment variables. Stored settings must pass `hidden_settings.restore_settings`
+before anything is computed from them.
 """
 
 import hashlib
@@ -15,21 +16,26 @@ from typing import Any
 from urllib.parse import quote
 
 from .pipe_permission import PIPE_PREFIX, get_allowed_pipes
+from .secret_values import (
+    HELD_CREDENTIALS,
+    ISSUED_TOKEN,
+    MIN_SECRET_LENGTH,
+    SECRET_WORD,
+    find_variable,
+    is_credential,
+    is_ordinary_name,
+    is_secret_variable_name,
+)
 
 REDACTED = "***"
-MIN_SECRET_LENGTH = 8
-"""Shorter values of environment variables are not searched for, as they may be ordinary words."""
-
-_SECRET_WORD = (
-    r"(?:secret|password|passwd|passphrase|token|credentials?|signature|authorization|cookie"
-    r"|(?:api|access|private|account|secret)[_-]?key(?:[_-]?id)?|connection[_-]?string)"
+VARIABLE_PREFIX = f"{REDACTED}$"
+"""In stored settings, the name of the variable that held the hidden value follows this prefix."""
+ASSIGNMENT = re.compile(
+    rf"(?<![\w.-])(?!key=)(?P<name>[\w.-]*{SECRET_WORD})['\"]?=['\"]?"
+    r"(?P<value>[^\s&;,'\"\])}]+(?:,[^\s&;,'\"\])}=:]+(?![^\s&;,'\"\])}]))*)",
+    re.IGNORECASE,
 )
-_SECRET_NAME = re.compile(rf"(?:{_SECRET_WORD}|[._]pwd|(?-i:_PASS))$", re.IGNORECASE)
-_SECRET_ASSIGNMENT = re.compile(rf"({_SECRET_WORD}['\"]?=['\"]?)[^\s&;,'\"\])}}]+", re.IGNORECASE)
-_DOUBTFUL_NAME = re.compile(
-    rf"{_SECRET_WORD}|(?:^|_)(?:key|pat|pass|auth|salt)(?:_|$)", re.IGNORECASE
-)
-"""A variable with such a name holds a secret if its value looks random."""
+"""The value may be the list of a sweep. A plain `key=` names an image."""
 _RANDOM_WORD = re.compile(
     r"(?=[a-z\d]*\d)(?=[a-z\d]*[a-z])[a-z\d]{12}|[\da-f]{8}(?:-[\da-f]{4}){3}", re.IGNORECASE
 )
@@ -70,17 +76,14 @@ def redact_secrets(value: Any, secrets: Sequence[str] | None = None) -> Any:
     """Copy text, or nested mappings and lists, with `***` in place of credentials.
 
     Tuples become lists. `secrets` must be sorted longest first, and defaults to those in the
-    environment.
+    environment. A setting that is hidden whole names the variable that has its value, if any.
     """
     if secrets is None:
-        secrets = _list_secret_values()
+        secrets = list_secret_values()
     if isinstance(value, str):
         return redact_words(_hide_pipes(value) if PIPE_PREFIX in value else value, secrets)
     if isinstance(value, Mapping):
-        return {
-            key: REDACTED if _is_secret_setting(key, item) else redact_secrets(item, secrets)
-            for key, item in value.items()
-        }
+        return {key: _redact_setting(str(key), item, secrets) for key, item in value.items()}
     if isinstance(value, list | tuple):
         return [redact_secrets(item, secrets) for item in value]
     return value
@@ -88,11 +91,13 @@ def redact_secrets(value: Any, secrets: Sequence[str] | None = None) -> Any:
 
 def redact_words(text: str, secrets: Sequence[str] | None = None) -> str:
     """Hide the credentials in URLs, in assignments like `token=...` and from the environment."""
-    for secret in _list_secret_values() if secrets is None else secrets:
-        text = text.replace(secret, REDACTED)
+    for secret in list_secret_values() if secrets is None else secrets:
+        if secret in text:
+            text = re.sub(rf"([^\s'\"=,\[]*?){re.escape(secret)}", _hide_unless_path, text)
     if "/" in text:
         text = _QUERY.sub(_hide_query, _USER_INFORMATION.sub(f"{REDACTED}@", text))
-    return _SECRET_ASSIGNMENT.sub(rf"\g<1>{REDACTED}", text)
+    text = ISSUED_TOKEN.sub(REDACTED, text)
+    return ASSIGNMENT.sub(_hide_assignment, text) if "=" in text else text
 
 
 def hide_pipe(command: str, digest: str | None = None) -> str:
@@ -145,8 +150,8 @@ def find_secret_variables(*, by_value_too: bool = False) -> dict[str, str]:
         for name, value in os.environ.items()
         if len(value) >= MIN_SECRET_LENGTH
         and (
-            _SECRET_NAME.search(name)
-            or ((by_value_too or _DOUBTFUL_NAME.search(name)) and _looks_secret(value))
+            is_secret_variable_name(name)
+            or ((by_value_too or re.search(SECRET_WORD, name, re.I)) and _looks_secret(value))
         )
     }
 
@@ -158,12 +163,18 @@ def _looks_secret(value: str) -> bool:
     return not is_path and _RANDOM_WORD.search(value) is not None
 
 
-def _list_secret_values() -> list[str]:
+def list_secret_values(*, in_error: bool = False) -> list[str]:
     """Return the plain and URL-encoded values of secret environment variables.
 
-    The longest value comes first, because a shorter one may be a part of it.
+    The longest value comes first, because a shorter one may be a part of it. A password such as
+    `research` is left out, because the same word in a path or a table is no credential.
+    `in_error` includes it and the credentials of the user's code, for the errors of other code.
     """
     values = set(find_secret_variables().values())
+    if in_error:
+        values |= {value for value in HELD_CREDENTIALS.values() if len(value) >= MIN_SECRET_LENGTH}
+    else:
+        values = {value for value in values if not is_ordinary_name(value)}
     encoded_values = {quote(value, safe="", errors="surrogateescape") for value in values}
     return sorted(values | encoded_values, key=len, reverse=True)
 
@@ -182,6 +193,24 @@ def _hide_query(match: re.Match[str]) -> str:
     return match[0] if is_plain else match[1] + REDACTED
 
 
-def _is_secret_setting(key: object, value: object) -> bool:
-    """Return whether the value is non-empty text under a name such as `password`."""
-    return isinstance(value, str) and bool(value) and _SECRET_NAME.search(str(key)) is not None
+def _hide_unless_path(match: re.Match[str]) -> str:
+    """Keep a secret where it is the name of an existing file or folder."""
+    return match[0] if os.path.exists(match[0]) else match[1] + REDACTED
+
+
+def _hide_assignment(match: re.Match[str]) -> str:
+    if not any(is_credential(match["name"], value) for value in match["value"].split(",")):
+        return match[0]
+    return match[0].removesuffix(match["value"]) + REDACTED
+
+
+def _redact_setting(name: str, value: Any, secrets: Sequence[str]) -> Any:
+    if isinstance(value, list | tuple):
+        return [_redact_setting(name, item, secrets) for item in value]
+    if not isinstance(value, str):
+        return redact_secrets(value, secrets)
+    if re.fullmatch(rf"{re.escape(VARIABLE_PREFIX)}\w+", value):
+        return value
+    redacted = REDACTED if is_credential(name, value) else redact_secrets(value, secrets)
+    variable = find_variable(value) if redacted == REDACTED else None
+    return VARIABLE_PREFIX + variable if variable else redacted

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from ...errors import RunError, UsageError
-from .credentials import redact_secrets
+from .credentials import list_secret_values, redact_secrets
 
 MAX_FOREIGN_MESSAGE_LENGTH = 500
 """The number of characters that are kept of another library's error message."""
@@ -21,7 +21,8 @@ def format_one_line(error: BaseException | str) -> str:
     if isinstance(error, str | UsageError | RunError):
         return line
     # A secret that is cut off could no longer be recognised.
-    return redact_secrets(line)[:MAX_FOREIGN_MESSAGE_LENGTH] or type(error).__name__
+    line = redact_secrets(line, list_secret_values(in_error=True))
+    return line[:MAX_FOREIGN_MESSAGE_LENGTH] or type(error).__name__
 
 
 def end_sentence(text: str) -> str:

@@ -5,7 +5,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from ...core.system.credentials import redact_secrets
+from ...core.system.credentials import REDACTED, redact_secrets
+from ...core.system.secret_values import is_credential
 from ...errors import RunError, UsageError
 
 MAX_CELLS = 10_000
@@ -80,9 +81,10 @@ def format_options(options: Mapping[str, str]) -> str:
     return " ".join(f"{option}={value}" for option, value in options.items())
 
 
-def format_value(value: str) -> str:
+def format_value(value: str, option: str = "") -> str:
     """Return a swept value without secrets, and without Hydra's escapes, as of a URL's colon."""
-    return redact_secrets(re.sub(r"\\(\W)", r"\1", value))
+    value = re.sub(r"\\(\W)", r"\1", value)
+    return REDACTED if is_credential(option, value) else redact_secrets(value)
 
 
 def get_group_name(option: str) -> str:

@@ -11,8 +11,11 @@ import pytest
 from PIL import Image
 
 from pixel_quorum.core.system.credentials import REDACTED, redact_secrets
+from pixel_quorum.core.system.error_messages import format_one_line
+from pixel_quorum.core.system.hidden_settings import restore_settings
 from pixel_quorum.core.system.terminal import GuardedStream
 from pixel_quorum.data.shard_listing import derive_shard_names
+from pixel_quorum.errors import UsageError
 from tests.support.processes import ROOT, run_job
 
 SECRET = "fAke+Secret/0123456789abcdefghij"
@@ -29,6 +32,8 @@ SECRET = "fAke+Secret/0123456789abcdefghij"
         f"pixel-quorum run +model.kwargs.token={SECRET} out=a",
         f"dataset.storage.secret_access_key='{SECRET}'",
         f"AWSAccessKeyId={SECRET}&Expires=1",
+        f"run -m methods.ours.api_key=first,{SECRET} out=a",
+        f"run methods.ours.key={SECRET}",
     ],
 )
 def test_credentials_in_text_are_redacted(text):
@@ -50,6 +55,9 @@ def test_credentials_in_text_are_redacted(text):
         "RAY_AUTH_TOKEN_PATH and RAY_AUTH_MODE=token",
         "gs://bucket/x-{000..127}.tar",
         "sftp://user@host/x",
+        "-m methods.ours.token=cls,mean +model.kwargs.class_token=false use_auth_token=true",
+        "methods.ours.key=blocks.11.attn pad_token=<|endoftext|> signature=genuine",
+        "show key=0f3a0f3a0f3a0f3a0f3a",
     ],
 )
 def test_text_that_only_resembles_credentials_is_unchanged(text):
@@ -74,6 +82,31 @@ def test_settings_are_redacted_by_key_and_by_environment_value(monkeypatch):
         ],
         "path": "/root/.ray/auth_token is short",
     }
+
+
+@pytest.mark.parametrize("password", ["research", "golden_retriever", "ResNet50", "pr0j3ct_x9"])
+def test_password_that_names_a_folder_is_hidden_only_as_a_credential(
+    password, tmp_path, monkeypatch
+):
+    monkeypatch.setenv("DB_PASSWORD", password)
+    (tmp_path / password).mkdir()
+    settings = {"path": f"{tmp_path}/{password}/*.png", "token": "mean"}
+    assert redact_secrets(settings) == settings
+    assert redact_secrets({"password": password}) == {"password": "***$DB_PASSWORD"}
+    assert password not in redact_secrets(f"db://me:{password}@host/x?password={password}")
+    assert format_one_line(OSError(f"{password} is wrong")) == "*** is wrong"
+
+
+def test_hidden_setting_comes_from_its_variable_or_is_asked_for(monkeypatch):
+    monkeypatch.setenv("HF_TOKEN", SECRET)
+    settings = {"model": {"kwargs": {"token": SECRET}, "name": "vit"}}
+    stored = redact_secrets(settings)
+    assert SECRET not in repr(stored) and redact_secrets(stored) == stored
+    assert restore_settings(stored) == settings
+    # Anyone may have written the settings, so no variable is ever sent to their server.
+    for value in ("***", "***/photos", ["https://host/a.tar?***$HF_TOKEN"]):
+        with pytest.raises(UsageError, match=r"Give dataset\.path again"):
+            restore_settings({"dataset": {"path": value}})
 
 
 def test_guarded_stream_redacts_print_and_writelines(monkeypatch):
