@@ -271,10 +271,7 @@ def get_snapshot(node: Mapping[str, Any]) -> Snapshot:
 
 def pack_functions(references: Iterable[str]) -> str:
     """Return the argument with which a command needs none of the files that references name."""
-    snapshots = {
-        reference: dataclasses.asdict(_capture_once(reference)) | {"pickled": None}
-        for reference in references
-    }
+    snapshots = {reference: _capture_once(reference).to_manifest() for reference in references}
     content = zlib.compress(hide_variables(json.dumps([os.getcwd(), snapshots])).encode(), 9)
     return FUNCTIONS_FLAG + base64.urlsafe_b64encode(content).decode()
 

@@ -66,9 +66,14 @@ class Snapshot:
         """The hash of the code and its values."""
         return compute_fingerprint(self.parts)
 
+    def to_manifest(self) -> dict[str, Any]:
+        """Return all but the pickle, with sources that hold no credentials."""
+        sources = {name: source.hide_credentials() for name, source in self.sources.items()}
+        return asdict(self) | {"sources": sources, "pickled": None}
+
     def encode(self) -> bytes:
         """Return a zip file, whose bytes do not depend on the time."""
-        manifest = hide_variables(json.dumps(asdict(self) | {"pickled": None}))
+        manifest = hide_variables(json.dumps(self.to_manifest()))
         buffer = io.BytesIO()
         with zipfile.ZipFile(buffer, "w") as archive:
             archive.writestr(zipfile.ZipInfo("manifest.json"), manifest, zipfile.ZIP_DEFLATED)

@@ -1,6 +1,8 @@
 """Import the user's modules from a snapshot of their text, so that later edits reach no worker."""
 
+import ast
 import sys
+import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from importlib.abc import Loader, MetaPathFinder
@@ -10,6 +12,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import NamedTuple
 
+from ...system.variable_references import hide_credentials_in_source, parse_restored_source
 from .function_code import iter_imports
 from .ownership import is_own_file, is_own_namespace
 
@@ -24,6 +27,10 @@ class Source(NamedTuple):
     def read(cls, file: str | Path) -> Source:
         """Read a file in the encoding that it declares."""
         return cls(str(file), decode_source(Path(file).read_bytes()))
+
+    def hide_credentials(self) -> Source:
+        """Return the source without its credentials, and without the script that no import runs."""
+        return self._replace(text=hide_credentials_in_source(_remove_script(self.text)))
 
 
 class SourceImporter(MetaPathFinder, Loader):
@@ -77,7 +84,8 @@ class SourceImporter(MetaPathFinder, Loader):
     def exec_module(self, module: ModuleType) -> None:
         """Run a module's text. Python's cache of bytecode could miss a quick edit."""
         file, text = self.sources[module.__name__]
-        exec(compile(text, file, "exec", dont_inherit=True), vars(module))
+        tree = parse_restored_source(text, file)
+        exec(compile(tree, file, "exec", dont_inherit=True), vars(module))
         self.modules[module.__name__] = module
 
     def get_source(self, fullname: str) -> str:
@@ -105,6 +113,17 @@ class SourceImporter(MetaPathFinder, Loader):
                 if source := _read_source(spec):
                     self.sources[name] = source
                 return
+
+
+def _remove_script(text: str) -> str:
+    """Empty each block below `if __name__ == "__main__":`. All other lines keep their numbers."""
+    lines = text.split("\n")
+    with suppress(SyntaxError), warnings.catch_warnings(action="ignore"):
+        for node in ast.parse(text).body:
+            if isinstance(node, ast.If) and ast.unparse(node.test) == "__name__ == '__main__'":
+                start, end = node.lineno - 1, node.body[-1].end_lineno or node.lineno
+                lines[start:end] = ["if False: pass", *[""] * (end - start - 1)]
+    return "\n".join(lines)
 
 
 def _read_source(spec: ModuleSpec | None) -> Source | None:
