@@ -5,6 +5,7 @@ import io
 import os
 import random
 import shlex
+import shutil
 import string
 import tarfile
 import threading
@@ -33,6 +34,7 @@ from pixel_quorum.core.components.user_code.snapshot import (
 )
 from pixel_quorum.core.storage import Storage
 from pixel_quorum.core.system.credentials import redact_secrets
+from pixel_quorum.core.system.secret_values import HELD_CREDENTIALS
 from pixel_quorum.core.system.terminal import GuardedStream
 from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.jobs.submit import _reject_credentials
@@ -79,9 +81,9 @@ def unpack(content: bytes) -> bytes:
     return content
 
 
-def find_secrets(secrets: list[str], output: str) -> list[str]:
-    """Name the places in the working directory that hold a secret, in their path or content."""
-    contents = {str(x): unpack(x.read_bytes()) for x in Path().rglob("*") if x.is_file()}
+def find_secrets(secrets: list[str], output: str, folder: str = ".") -> list[str]:
+    """Name the places in a folder that hold a secret, in their path or content."""
+    contents = {str(x): unpack(x.read_bytes()) for x in Path(folder).rglob("*") if x.is_file()}
     contents["the output"] = output.encode()
     return [
         name
@@ -108,6 +110,7 @@ def run_visibly(job: str, *arguments: str, fails: bool = False) -> str:
 def project(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
+    HELD_CREDENTIALS.clear()
     rng = np.random.default_rng(0)
     for name in ("val.tar", "val-0.tar", "val-1.tar"):
         with tarfile.open(name, "w") as tar:
@@ -305,3 +308,133 @@ def test_source_files_and_modules_are_stored_without_secret_variables(monkeypatc
     saved = save_object(module)
     assert load_object(io.BytesIO(saved), "cpu").url == module.url
     assert secret[:-2].encode() not in unpack(content) + unpack(saved)
+
+
+ISSUED, RANDOM, HEX = "hf_" + "aB3x" * 9, "Zq7Lm2Xv9Kd4Rt8Wp1Nc5Yb", "0f3a" * 10
+CONTAINERS = {
+    "dictionary": ("dict(power=2, inner=dict(DB_PASSWORD={!r}))", "['inner']['DB_PASSWORD']"),
+    "attribute": ("SimpleNamespace(key={!r})", ".key"),
+    "list": ("[2, {!r}]", "[1]"),
+    "bytes": ("[{!r}.encode()]", "[0].decode()"),
+    "pairs": ("[('WANDB_API_KEY', {!r})]", "[0][1]"),
+    "text": ("['POWER=2\\nMY_PASSWORD={}\\n']", "[0].split()[1][12:]"),
+    "url": ("['postgres://me:{}@db.invalid/x']", "[0][14:-13]"),
+}
+
+
+@pytest.mark.parametrize("is_file", [False, True])
+@pytest.mark.parametrize(
+    ("container", "secret"),
+    [
+        ("dictionary", "Summer24"),
+        ("attribute", HEX),
+        ("list", RANDOM),
+        ("bytes", ISSUED),
+        ("pairs", HEX),
+        ("text", "Summer24"),
+        ("url", "Summer24"),
+    ],
+)
+def test_only_code_that_reads_its_own_credential_needs_it_later(
+    container, secret, is_file, monkeypatch
+):
+    value, access = CONTAINERS[container]
+    source = (
+        f"from types import SimpleNamespace\nKEPT = [7, {value.format(secret)}]\n"
+        f"def function(reads):\n    return f'{{KEPT[1]{access}}}' if reads else KEPT[0]\n"
+    )
+    if is_file:  # A module cannot be imported if it converts a missing credential.
+        Path("holder.py").write_text(source.replace(f"{ISSUED!r}.encode()", f"b{ISSUED!r}"))
+        content = capture_reference("holder.py:function").encode()
+    else:
+        exec(source, namespace := {"__name__": "__main__"})
+        content = capture_object(namespace["function"], "function").encode()
+
+    def call(reads):
+        return Snapshot.decode(content).load("function", "cpu")[0](reads)
+
+    assert secret.encode() not in unpack(content) and call(reads=True) == secret
+    (variable,) = HELD_CREDENTIALS
+    HELD_CREDENTIALS.clear()
+    assert call(reads=False) == 7
+    with pytest.raises(UsageError, match=f"variable {variable} "):
+        call(reads=True)
+    monkeypatch.setenv(variable, secret)
+    assert call(reads=True) == secret
+
+
+def test_script_and_comments_of_a_file_leave_no_credential():
+    Path("script.py").write_text(
+        f"'Log in with {ISSUED}.'\nfrom __future__ import annotations\n"
+        f"def function(): return NAME  # Formerly {ISSUED}.\n"
+        f"if __name__ == '__main__':\n    login(\n        {HEX!r})\nelse:\n    NAME = 'imported'\n"
+    )
+    content = capture_reference("script.py:function").encode()
+    HELD_CREDENTIALS.clear()
+    assert Snapshot.decode(content).load("function", "cpu")[0]() == "imported"
+    assert ISSUED.encode() not in unpack(content) and HEX.encode() not in unpack(content)
+
+
+def test_ordinary_values_of_a_function_need_no_variable(monkeypatch):
+    monkeypatch.setenv("DB_PASSWORD", "research")
+    values = {
+        "token": "cls",
+        "key": "blocks.11.attn",
+        "revision": HEX,
+        "class": "Wav2Vec2ForSequenceClassification",
+        "folder": "research/photos",
+        "scenes": [{"token": f"{HEX}{number}"} for number in range(20)],
+    }
+    source = f"VALUES = {values}\ndef function(password=None, model=None): return VALUES"
+    Path("plain.py").write_text(source)
+    exec(source, namespace := {"__name__": "__main__"})
+    snapshots = [capture_reference("plain.py:function"), capture_object(namespace["function"], "f")]
+    contents = [snapshot.encode() for snapshot in snapshots]
+    HELD_CREDENTIALS.clear()
+    monkeypatch.delenv("DB_PASSWORD")
+    assert [Snapshot.decode(x).load("function", "cpu")[0]() for x in contents] == [values] * 2
+
+
+def test_regression_check_gives_a_function_its_arguments_or_stops(monkeypatch):
+    Path("mine.py").write_text(
+        "def ours(model, images, targets, token='cls', api_key=''):\n"
+        "    with open('seen.txt', 'w') as file: print(token, api_key[::-1], file=file)\n"
+        "    return model(images).gather(1, targets[:, None])[..., None] * images[:, 0]\n"
+    )
+    words = [word for word in RUN if not word.startswith("methods")]
+    words += ["methods=[mine.py:ours]", "methods.ours.token=mean", f"methods.ours.api_key={RANDOM}"]
+    check = ("reevaluate", "out=night", "baseline=base", "plugins=[torch]", "strict=false")
+    promote = ("reevaluate", "out=out", "baseline=base", "promote=true")
+    output = run_visibly("run", "./val.tar", *words) + run_visibly(*promote)
+    output += run_visibly(*check, fails=True)
+    assert "Give methods.ours.api_key again" in output
+    monkeypatch.setenv("SERVICE_LOGIN", RANDOM)
+    output += run_visibly("run", "./val.tar", *words, "report=false") + run_visibly(*promote)
+    Path("seen.txt").unlink()
+    output += run_visibly(*check)
+    assert Path("seen.txt").read_text() == f"mean {RANDOM[::-1]}\n"
+    monkeypatch.delenv("SERVICE_LOGIN")
+    output += run_visibly(*check, fails=True)
+    assert "Set SERVICE_LOGIN" in output and find_secrets([RANDOM], output) == []
+
+
+def test_signed_url_serves_its_own_command_and_is_never_requested_without_its_signature(host):
+    run_visibly("run", f"http://{host}/val.tar?key={RANDOM}", *RUN)
+    assert "data:image/" in (report := Path("out/report/index.html").read_text())
+    assert "dataset.shards again" not in report
+    assert "dataset.shards again" in run_visibly("export", "out=out", "what=overlay", fails=True)
+
+
+@pytest.mark.parametrize("is_private", [False, True])
+def test_share_links_reach_no_report_table_or_tracker(is_private, host):
+    keys = ["pQ7xTb2LmZk9Wds", "Hn4Rv8cYe3Ja6Ut"]
+    for key in keys:
+        Path("s", key).mkdir(parents=True)
+        shutil.copy("val.tar", f"s/{key}/0.tar")
+    # The data set is named after the folder of its numbered tars.
+    links = ",".join(f"'http://{host}/s/{key}/{{0..0}}.tar'" for key in keys)
+    tracking = ("tracking=offline", f"tracking.private={is_private}")
+    run_visibly("run", "-m", f"dataset={links}", *RUN, *tracking)
+    assert f"{host}/***" in Path("out/report/index.html").read_text()
+    for folder in ("report", "tables", "wandb"):
+        assert Path("out", folder).is_dir() and find_secrets(keys, "", f"out/{folder}") == []

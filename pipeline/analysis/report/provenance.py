@@ -5,9 +5,11 @@ import re
 from collections.abc import Sequence
 from typing import Any
 
+from ...core.components.run_settings import select_row_settings
 from ...core.storage import RunDir, RunView, Storage
 from ...core.storage.provenance import StoredSettings, keep_distinct_settings
 from ...core.system.credentials import redact_secrets
+from ...core.system.share_links import note_links
 from .commands import list_commands, list_stored_inputs
 
 FILE_TITLES = {
@@ -42,6 +44,7 @@ def collect_provenance(
         arguments,
         is_last_only=any(isinstance(run, RunView) and run.is_restricted for run in runs),
     )
+    note_links("\n".join([*commands, *(text for _, _, text in files)]))
     return {
         "commands": commands,
         "stored_inputs": list_stored_inputs(commands, directory.out),
@@ -57,7 +60,7 @@ def _redact_entries(text: str) -> str:
 
 
 def _describe_configuration(stored: StoredSettings) -> dict[str, Any]:
-    """Return the main facts and the complete settings from the metadata of a result file."""
+    """Return the main facts of a result file, and the settings on which its rows depend."""
     versions, fingerprints = stored.versions, stored.fingerprints
     facts = {
         "model": stored.model.get("name"),
@@ -69,7 +72,9 @@ def _describe_configuration(stored: StoredSettings) -> dict[str, Any]:
     }
     return {
         "facts": [(name, str(value)) for name, value in facts.items() if value],
-        "config": json.dumps(redact_secrets(stored.command_settings), indent=2),
+        "config": json.dumps(
+            redact_secrets(select_row_settings(stored.command_settings)), indent=2
+        ),
     }
 
 

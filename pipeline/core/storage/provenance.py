@@ -9,6 +9,7 @@ from typing import Any, NotRequired, Self, TypedDict
 from ...migrations.provenance import describe_corrections
 from ..components.options import read_options
 from ..facts import GIVEN, Fact, Source, decode_facts, describe_input, encode_facts
+from ..system.share_links import note_links
 
 ComponentSettings = Mapping[str, Any]
 """The `_target_` of a component and the arguments of that class."""
@@ -152,6 +153,7 @@ class StoredSettings:
     def parse(cls, provenance: Mapping[str, Any]) -> Self:
         """Build the view of one file's metadata, whichever release has written it."""
         config = _get_mapping(provenance, "config")
+        note_links(repr(config))
         entries = {**provenance, "fingerprints": _get_mapping(provenance, "fingerprints")}
         engine = _get_mapping(config, "engine")
         values = {**config, **entries, **describe_corrections(entries | {"config": config})}

@@ -9,6 +9,8 @@ from typing import Any
 import yaml
 
 from ...core.system.credentials import redact_secrets
+from ...core.system.hidden_settings import remember_given_settings
+from ...core.system.share_links import note_links
 
 COMMAND_FILE = "command.txt"
 CURRENT_COMMAND: list[str] = []
@@ -29,7 +31,7 @@ def list_optional_methods() -> list[str]:
 def record_command(cell_settings: Sequence[Mapping[str, Any]], is_repeat: bool = False) -> None:
     """Write the settings to `<out>/config.yaml`, and append the command to `<out>/command.txt`.
 
-    Credentials are redacted in both files.
+    Credentials are redacted in both files, and the command remembers them for its later steps.
 
     A cell of a sweep is one combination of the swept values.
 
@@ -43,6 +45,9 @@ def record_command(cell_settings: Sequence[Mapping[str, Any]], is_repeat: bool =
 
     out = cell_settings[0]["out"]
     storage = Storage(out)
+    for settings in cell_settings:
+        remember_given_settings(settings)
+        note_links(repr(settings))
     documents = [redact_secrets(settings) for settings in cell_settings]
     storage.write(
         storage.path("config.yaml"), yaml.safe_dump_all(documents, sort_keys=False).encode()

@@ -4,6 +4,7 @@ import posixpath
 import re
 from collections.abc import Callable, Mapping, Sequence
 
+from ...core.system.share_links import hide_links
 from .definition import format_value
 
 MAX_WHOLE_LENGTH = 16
@@ -18,15 +19,15 @@ def name_cells(cells: Sequence[Mapping[str, str]]) -> list[str]:
     names: dict[tuple[str, str], str] = {}
     for option in dict.fromkeys(option for cell in cells for option in cell):
         values = list(dict.fromkeys(cell[option] for cell in cells if option in cell))
-        for value, name in zip(values, _shorten_values(values), strict=True):
+        for value, name in zip(values, _shorten_values(option, values), strict=True):
             setting = option.lstrip("+").rpartition(".")[2]
             names[option, value] = f"{setting}={name}" if _PLAIN_VALUE.fullmatch(value) else name
     return [", ".join(names[item] for item in cell.items()) for cell in cells]
 
 
-def _shorten_values(values: Sequence[str]) -> list[str]:
+def _shorten_values(option: str, values: Sequence[str]) -> list[str]:
     """Apply each abbreviation that keeps the values of one option distinct."""
-    names = [format_value(value).strip("'\"").rstrip("/") for value in values]
+    names = [hide_links(format_value(value, option)).strip("'\"").rstrip("/") for value in values]
     if len(names) > 1:
         while all("/" in name for name in names) and len(set(map(posixpath.basename, names))) == 1:
             if names == (directories := list(map(posixpath.dirname, names))):

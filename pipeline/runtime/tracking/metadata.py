@@ -14,6 +14,7 @@ from ...core.components import compute_fingerprint
 from ...core.components.run_settings import select_row_settings
 from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
+from ...core.system.share_links import hide_links
 from ...studies.base import StudySummary
 
 ALSO_LOGGED = ("out", "plugins", "until", "names", "display_names")
@@ -46,6 +47,7 @@ def sanitize_name(kind: str, name: str) -> str:
     `kind` is a key of `NAME_RULES`. A valid name is unchanged. In any other name, rejected
     characters become "_", the length is limited, and a hash of the original name is appended.
     """
+    name = hide_links(name)
     rejected_pattern, max_length = NAME_RULES[kind]
     if len(name) <= max_length and not re.search(rejected_pattern, name):
         return name

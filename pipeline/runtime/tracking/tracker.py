@@ -6,9 +6,12 @@ from importlib.util import find_spec
 from typing import Any
 
 from ...core.storage import Storage
+from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import format_one_line
+from ...core.system.share_links import hide_links, note_links
 from ...errors import RunError, UsageError
 from .interface import Tracker
+from .linkless import LinklessTracker
 from .options import TrackingOptions
 from .private import PrivateTracker, select_anonymous_settings
 from .progress import has_hanging_watcher
@@ -68,9 +71,10 @@ def open_tracker(
         from .tensorboard_run import TensorBoardRun as Run
     else:
         from .wandb_run import WandbRun as Run
-    if options.private:
-        return PrivateTracker(Run(options, job, run_id, select_anonymous_settings(config)))
-    return Run(options, job, run_id, config)
+    note_links(repr([config, options.out]))
+    config = select_anonymous_settings(config) if options.private else config
+    tracker = LinklessTracker(Run(options, job, run_id, hide_links(redact_secrets(config))))
+    return PrivateTracker(tracker) if options.private else tracker
 
 
 def close_without_raising(tracker: Tracker, *, failed: bool) -> None:

@@ -19,6 +19,7 @@ from ...analysis.statistics import fill_missing_columns
 from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import end_sentence, format_one_line
+from ...core.system.share_links import hide_links
 from ...errors import RunError
 from ...studies.base import Chart, StudySummary
 from . import charts, records
@@ -40,7 +41,7 @@ PRIVATE_SETTINGS: dict[str, Any] = {"x_disable_meta": True, "disable_git": True,
 
 
 class WandbRun:
-    """A `Tracker` that logs to W&B. Secrets in `config` are redacted.
+    """A `Tracker` that logs to W&B.
 
     In online mode, an existing run with the same ID is resumed. If W&B cannot be reached, the run
     becomes an offline run.
@@ -79,7 +80,7 @@ class WandbRun:
             name += "" if options.run_label else f"-{job}"
             self.run = _init_run("offline", name, arguments, options.private)
         self._run_folder = Path(self.run.dir).parent
-        self.run.config.update(redact_secrets(config), allow_val_change=True)
+        self.run.config.update(dict(config), allow_val_change=True)
         self.run.define_metric("run/*", step_metric=ELAPSED_TIME_KEY)
         self._entity = (self.run.entity if self._is_online else None) or entity
         if self._is_online and self._entity:
@@ -118,12 +119,15 @@ class WandbRun:
         location = resolve_location(self._storage.out)
         existing = [path for path in paths if self._storage.fs.exists(self._storage.path(path))]
         if self._storage.is_local:
-            for path in existing:
+            for path in filter(self._is_free_of_links, existing):
                 artifact.add_reference(
                     f"file://{location}/{path}", name=path, checksum=False, max_objects=1_000_000
                 )
         elif existing:
-            artifact.metadata = {"location": redact_secrets(location), "paths": existing}
+            artifact.metadata = {
+                "location": hide_links(redact_secrets(location)),
+                "paths": hide_links(existing),
+            }
         self.run.log_artifact(artifact)
 
     def log_study(self, summary: StudySummary, n_samples: int) -> None:
@@ -161,6 +165,11 @@ class WandbRun:
                 folder.rename(folder.with_name(f"offline-{folder.name}"))
         if not self._is_in_place:
             self._move_offline_runs_to_storage()
+
+    def _is_free_of_links(self, path: str) -> bool:
+        """Check that no file at a path is named after a share link, as a file of rows may be."""
+        files = self._storage.fs.find(self._storage.path(path))
+        return hide_links(files) == files
 
     def _switch_to_offline(self, problem: str, error: Exception) -> None:
         """Treat the run as offline from now on, and tell the user how to upload it later."""
@@ -263,7 +272,7 @@ def _init_run(
         os.environ["WANDB_ERROR_REPORTING"] = "false"
     original_argv = sys.argv
     # W&B stores the command line.
-    sys.argv = sys.argv[:1] if is_private else redact_secrets(sys.argv)
+    sys.argv = sys.argv[:1] if is_private else hide_links(redact_secrets(sys.argv))
     try:
         with hide_agent():
             return wandb.init(
