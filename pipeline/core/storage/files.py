@@ -16,13 +16,16 @@ from ...errors import UsageError
 from ...migrations.settings import load_json
 from ..system.files import write_atomically
 from ..system.retry import call_with_retries
-from .written_files import RECEIPTS_FOLDER, WrittenFiles, needs_receipt
+from ..system.share_links import hide_links, note_links
+from .written_files import RECEIPT_FOLDERS, WrittenFiles, needs_receipt
 
 logger = logging.getLogger(__name__)
 
 
 TEMPORARY_NAME_PATTERN = re.compile(r"\.(.+)\.[0-9a-f]{32}")
 """Matches the name of a local file while it is being written. Group 1 is its final name."""
+SHARED_FILE_PATTERN = re.compile(r"(report|tables)/.*|[^/]*\.(md|xml)")
+"""Matches the files that users pass on, which must not hold a share link."""
 _AZURE_PROTOCOLS = {"abfs", "abfss", "az"}
 _ALREADY_EXISTS_CODES = {
     "412",
@@ -51,6 +54,7 @@ class Storage:
     _create_options: Mapping[str, Any] = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
+        note_links(str(self.out))
         fs, root = fsspec.core.url_to_fs(self.out)
         protocols = {fs.protocol} if isinstance(fs.protocol, str) else {*fs.protocol}
         # Azure's file system ignores `mode`, and would overwrite an existing file.
@@ -81,7 +85,7 @@ class Storage:
         except FileNotFoundError:
             return []
         # A bucket may list the folder's own marker, whose name is empty.
-        names = [name for name in names if name not in ("", RECEIPTS_FOLDER)]
+        names = [name for name in names if name not in ("", *RECEIPT_FOLDERS)]
         if include_temporary:
             return names
         return [name for name in names if not TEMPORARY_NAME_PATTERN.fullmatch(name)]
@@ -122,6 +126,9 @@ class Storage:
     def write(self, path: str, content: bytes) -> None:
         """Write a file atomically and durably, or raise `UsageError` if the user has one there."""
         if name := self._name_protected_file(path):
+            if SHARED_FILE_PATTERN.fullmatch(name):
+                text = hide_links(content.decode(errors="surrogateescape"))
+                content = text.encode(errors="surrogateescape")
             self.written_files.write(name, content)
         else:
             self.overwrite(path, content)
@@ -175,7 +182,7 @@ class Storage:
     def remove_all(self) -> None:
         """Remove all our files, and the folders that become empty."""
         self.fs.invalidate_cache()
-        receipts = self.path(RECEIPTS_FOLDER, "")
+        receipts = tuple(self.path(folder, "") for folder in RECEIPT_FOLDERS)
         # The receipts go last, because they say which files are ours.
         for path in sorted(self.fs.find(self.path()), key=lambda path: path.startswith(receipts)):
             (self.delete if path.startswith(receipts) else self.remove)(path)
