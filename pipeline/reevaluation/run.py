@@ -13,6 +13,7 @@ from ..core.components.options import read_options
 from ..core.components.run_settings import EXECUTION_SETTINGS
 from ..core.components.user_code.functions import admit_stored_functions, iter_function_settings
 from ..core.storage import Storage
+from ..core.system.hidden_settings import restore_settings
 from ..curves.rows import CURVES
 from ..curves.run import resolve_orders
 from ..data.listings import SELECTION_SETTINGS
@@ -232,7 +233,7 @@ def list_checkpoint_evaluations(
         "model": override_model(stored[0]["model"], config.model),
         "dataset": dataset,
     }
-    evaluations = [defaults | evaluation | changes for evaluation in stored]
+    evaluations = [restore_settings(defaults | evaluation | changes) for evaluation in stored]
     for evaluation in evaluations:
         limits.check_limits(evaluation, schema=CurvesConfig)
     return evaluations

@@ -68,9 +68,9 @@ class RunImageReader:
         stored = stored_settings[fingerprint]
         self.preprocessing = dict(stored.preprocessing)
         self.transform = ImagePreprocessor(self.preprocessing)
-        self.data = self._build_component(stored.dataset)
         self.class_names = load_class_names(stored, plugins)
         try:
+            self.data = build_component(stored.dataset, "dataset", plugins)
             self._shards = {index.shard: index for index, _ in self.data.select_samples()}
         except (UsageError, OSError) as error:
             self.open_error = str(error)
@@ -194,12 +194,12 @@ def load_class_names(stored: StoredSettings, plugins: Sequence[str]) -> list[str
         return [spellings[0] for spellings in load_imagenet_spellings()]
     if stored.class_names:
         return list(stored.class_names)
-    sources = [(stored.dataset, "names"), (stored.model, "class_names")]
+    sources = [("dataset", stored.dataset, "names"), ("model", stored.model, "class_names")]
     # Boxes and regions have the model's classes, not the dataset's.
-    for settings, method in reversed(sources) if stored.answer else sources:
+    for name, settings, method in reversed(sources) if stored.answer else sources:
         with suppress(UsageError, OSError):  # The files may no longer be available.
             if settings and (
-                names := getattr(build_component(settings, allowed=plugins), method, list)()
+                names := getattr(build_component(settings, name, plugins), method, list)()
             ):
                 return list(names)
     return []

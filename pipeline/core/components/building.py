@@ -15,6 +15,7 @@ from typing import Any, Literal, Union, get_args, get_origin
 
 from ...errors import UsageError
 from ..system.error_messages import format_one_line
+from ..system.hidden_settings import restore_settings
 from ..system.signatures import read_parameters
 from .suggestions import suggest_names
 
@@ -37,7 +38,8 @@ def build_component(node: Mapping[str, Any], name: str = "", allowed: Sequence[s
     """Build a component, and any nested components, from its settings.
 
     `name` is the dotted key of `node`, for error messages. `allowed` lists the plugin packages
-    whose classes may be named.
+    whose classes may be named. Under the names `dataset` and `model`, stored settings get their
+    credentials back. A report builds the other components only to describe them.
 
     Raises:
         UsageError: If the class is not allowed or not found, or if an argument is invalid.
@@ -49,6 +51,8 @@ def build_component(node: Mapping[str, Any], name: str = "", allowed: Sequence[s
             "Choose a preset by name (--help-all lists the presets), or set "
             f"{_join_keys(name, '_target_')} to a class, as package.module.Class."
         )
+    if name in ("dataset", "model"):
+        node = restore_settings(node, name)
     return _build_tree(node, name, allowed)
 
 

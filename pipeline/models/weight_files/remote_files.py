@@ -14,6 +14,7 @@ from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.file_stamps import get_file_stamp, is_lasting
+from ...core.system.hidden_settings import restore_settings
 from ...core.system.retry import call_with_retries
 from ...data.cache_files import get_cache_directory
 from ...errors import UsageError
@@ -43,6 +44,7 @@ def fetch_checkpoint(source: str, setting: str = "weights") -> str:
     The checkpoint is a file or a folder. A suffix such as `:ema`, which selects one state dict in
     the file, is appended to the path.
     """
+    source = restore_settings(source, f"model.{setting}")
     folder, _, last = source.rstrip("/").rpartition("/")
     try:
         storage = Storage(folder)

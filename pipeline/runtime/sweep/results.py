@@ -45,7 +45,7 @@ class CellResult:
     @property
     def record(self) -> CellRecord:
         """The cell as sweep.json stores it."""
-        options = {name: _hide_secrets(value) for name, value in self.cell.options.items()}
+        options = {name: _hide_secrets(value, name) for name, value in self.cell.options.items()}
         return CellRecord(options, dict((self.outcome or Outcome()).fingerprints))
 
 
@@ -97,9 +97,9 @@ class SweepResult:
         return format_text_table(headers, [_format_row(result) for result in self.cells])
 
 
-def _hide_secrets(value: str) -> str:
+def _hide_secrets(value: str, option: str) -> str:
     """Redact a value that has secrets. Any other keeps its escapes, as in earlier records."""
-    shown = format_value(value)
+    shown = format_value(value, option)
     return value if shown.replace("\\", "") == value.replace("\\", "") else shown
 
 

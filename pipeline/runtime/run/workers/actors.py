@@ -13,7 +13,7 @@ from ray.exceptions import OutOfMemoryError, RayError, RayTaskError
 
 from ....core.system.file_stamps import COMMAND_ID_VARIABLE, get_command_id
 from ....core.system.reference_location import REFERENCE_VARIABLE
-from ....core.system.variable_references import list_referenced_variables
+from ....core.system.variable_references import collect_referenced_variables
 from ....data.decoding.dicom_columns import SALT_VARIABLE, read_salt
 from ..settings import WORKER_ENVIRONMENT
 from .embedded_ray import PREPARED_RESOURCE
@@ -56,8 +56,9 @@ class ActorPool(WorkerPool):
         if PREPARED_RESOURCE not in ray.cluster_resources():
             options["runtime_env"] = {"env_vars": WORKER_ENVIRONMENT}
         # The workers of a joined cluster have another environment, and another home directory.
-        names = (REFERENCE_VARIABLE, *list_referenced_variables())
-        variables = {name: os.environ[name] for name in names if name in os.environ}
+        variables = collect_referenced_variables()
+        if REFERENCE_VARIABLE in os.environ:
+            variables[REFERENCE_VARIABLE] = os.environ[REFERENCE_VARIABLE]
         variables |= {SALT_VARIABLE: read_salt(), COMMAND_ID_VARIABLE: get_command_id()}
         actor_class = ray.remote(Worker).options(
             max_restarts=0, max_task_retries=0, max_concurrency=8, **options
