@@ -217,13 +217,10 @@ class RunSession(ExitStack):
             return self._record(Run(options, directory, name, study, rows), data)
 
         if options.uses_embedded_ray and (cached or not has_parts or code.needs_worker()):
-            # The first worker loads the model while the driver checks its own copy. Ray gets a head
-            # start, because two threads that import modules at the same time block each other.
-            wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
-
-        from .reuse.inspection import Inspector  # It imports PyTorch.
-
+            self._give_ray_head_start(settings)
         with self.stop.interrupt_preparation():
+            from .reuse.inspection import Inspector  # It imports PyTorch.
+
             work, request, sites = self._build_request(study, settings)
             self.model.check_labels(settings, work)
             self._try_own_code(directory, request.settings, work, code, sites)
@@ -330,7 +327,7 @@ class RunSession(ExitStack):
         with translate_write_errors(options.out):
             has_parts = bool(self.study.open_directory(options.out).list_parts())
         if options.uses_embedded_ray and not has_parts:
-            wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
+            self._give_ray_head_start(settings)
         with self.stop.interrupt_preparation():
             return self.model.load(settings)
 
@@ -386,6 +383,15 @@ class RunSession(ExitStack):
             return Sites(functions=local, network=local)
         wait_for_pool = partial(self._wait_for_pool, settings)
         return Sites(WorkerSite(study.name, settings, wait_for_pool, self.stop), local)
+
+    def _give_ray_head_start(self, settings: Settings) -> None:
+        """Start the first worker, which loads the model while the driver checks its own copy.
+
+        The driver waits a little, because two threads that import modules block each other.
+        """
+        pool = self._workers.start(settings)
+        with self.stop.interrupt_preparation():
+            wait([pool], timeout=RAY_HEAD_START_S)
 
     def _wait_for_pool(self, settings: Settings) -> WorkerPool:
         """Return the workers once Ray is connected. A signal ends the wait."""

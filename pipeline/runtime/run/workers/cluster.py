@@ -16,7 +16,7 @@ from ....errors import UsageError
 from ..errors import ClusterLostError
 from ..settings import ClusterSettings
 from .embedded_ray import (
-    block_sigterm,
+    block_stop_signals,
     kill_processes,
     list_helper_processes,
     list_ray_processes,
@@ -105,7 +105,7 @@ def _init_ray(address: str | None) -> Any:
     import ray
 
     try:
-        with block_sigterm() if address is None else nullcontext():
+        with block_stop_signals() if address is None else nullcontext():
             return ray.init(address=address or "local", **options)
     except Exception as error:  # Ray raises a plain `Exception` if a node starts too slowly.
         raise _build_connection_error(address, error) from None

@@ -92,13 +92,13 @@ def choose_short_temp_dir(default_dir: str) -> str:
 
 
 @contextmanager
-def block_sigterm() -> Iterator[None]:
-    """Let the processes that this thread starts in the block inherit a blocked SIGTERM.
+def block_stop_signals() -> Iterator[None]:
+    """Let the processes that this thread starts in the block inherit blocked stop signals.
 
-    A job scheduler may signal all processes of a job at once, and the driver needs Ray to stay
-    alive while it finishes the images in flight.
+    A terminal or a job scheduler signals all processes at once. The driver needs Ray to finish the
+    images in flight, and `ray.init` would wait half a minute for a process that has died.
     """
-    previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
+    previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT, signal.SIGTERM})
     try:
         yield
     finally:
