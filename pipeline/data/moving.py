@@ -1,8 +1,53 @@
-"""Point the stored settings of a dataset to the new location of its files."""
+"""Say where a command's images are, and point stored settings to files that have moved."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, Self
+from typing import Any, NamedTuple, Self
+
+from .archive_names import is_pipe
+from .locations import to_local_path
+
+
+class CommandPlaces(NamedTuple):
+    """What a command says about images, beyond the settings of each dataset that it opens.
+
+    Attributes:
+        directories: The run directories, whose samples from earlier releases are kept.
+        moved_images: The setting `shards`, which is the new location of their images.
+    """
+
+    directories: Sequence[str] = ()
+    moved_images: str | list[str] | None = None
+
+
+_command_places = [CommandPlaces()]
+
+
+@contextmanager
+def use_command_places(cells: Sequence[Mapping[str, Any]]) -> Iterator[None]:
+    """Within this context, datasets follow the `out` and `shards` in the settings of a command."""
+    directories = dict.fromkeys(cell["out"] for cell in cells if cell.get("out"))
+    moved_images = next((make_absolute(cell.get("shards")) for cell in cells), None)
+    _command_places.append(CommandPlaces(list(directories), moved_images))
+    try:
+        yield
+    finally:
+        _command_places.pop()
+
+
+def get_command_places() -> CommandPlaces:
+    """Return the places of the running command. There are none outside a command."""
+    return _command_places[-1]
+
+
+def make_absolute(location: Any) -> Any:
+    """Resolve the local paths in a value of `shards` or `dataset.path`, which may be a list."""
+    if isinstance(location, list):
+        return list(map(make_absolute, location))
+    if not location or is_pipe(str(location)):
+        return location
+    return to_local_path(str(location)) or location
 
 
 def relocate_dataset(dataset: Mapping[str, Any], location: Any) -> dict[str, Any]:

@@ -13,7 +13,7 @@ from threading import Lock
 import numpy as np
 
 from ..core.components import compute_fingerprint
-from ..core.system.name_hashes import hash_name, hash_names
+from ..core.system.name_hashes import hash_name, hash_names, mix_bits
 from .listings import SELECTION_SETTINGS
 from .samples import SampleRef
 from .selection import ShardSelection
@@ -78,7 +78,7 @@ class ImageRings:
         # Shards may repeat a key, and these images must not be neighbours in every ring.
         repetition_N = np.arange(len(self)) - self._hash_N.searchsorted(self._hash_N)
         name_N = self._hash_N + repetition_N.astype(np.uint64)
-        order_N = np.argsort(_mix_bits(name_N ^ np.uint64(salt)))
+        order_N = np.argsort(mix_bits(name_N ^ np.uint64(salt)))
         successor_N = np.empty(len(self), np.int32)
         successor_N[order_N] = np.roll(order_N, -1)
         return successor_N
@@ -96,10 +96,3 @@ def stamp_split(data: Shards) -> str:
 def _select_split(data: Shards) -> list[ShardSelection]:
     selections = data.select_samples_without(*SELECTION_SETTINGS, "only_with_boxes")
     return sorted(selections, key=lambda selection: selection[0].shard)
-
-
-def _mix_bits(value_N: np.ndarray) -> np.ndarray:
-    """Scramble uint64 values one to one, with the constants of SplitMix64 (Steele et al., 2014)."""
-    for shift, factor in ((30, 0xBF58476D1CE4E5B9), (27, 0x94D049BB133111EB), (31, 1)):
-        value_N = (value_N ^ (value_N >> np.uint64(shift))) * np.uint64(factor)
-    return value_N

@@ -73,13 +73,13 @@ class Shards(ShardClasses, ShardSplits):
             UsageError: During iteration, if a shard cannot be indexed or the split has no samples.
         """
         selections = self._select_by_split_and_keys()
+        if self.seed is not None and (self.limit or self.per_class):
+            return selection.select_random(selections, vars(self), self.read_shard_labels)
         if self.per_class is not None:
-            selections = selection.select_per_class(
-                selections, self.per_class, self.read_shard_labels, self.seed
+            selections = selection.select_first_per_class(
+                selections, self.per_class, self.read_shard_labels
             )
-        if self.limit is not None and self.seed is not None:
-            selections = selection.select_random(selections, self.limit, self.seed)
-        elif self.limit is not None:
+        if self.limit is not None:
             selections = selection.select_first(selections, self.limit)
         if self.slice is not None:
             selections = selection.select_slice(selections, *selection.parse_slice(self.slice))
@@ -89,6 +89,18 @@ class Shards(ShardClasses, ShardSplits):
         """Yield a reference to each chosen sample, shard by shard and in the order of the tar."""
         for index, positions in self.select_samples():
             yield from index.iter_refs(positions)
+
+    def index_shards(self, names: Collection[str]) -> Iterator[ShardIndex]:
+        """Index those of some shards that the dataset has, whatever it selects from them."""
+        for index in self._load_with_boxes([x for x in self._list_shards() if x.name in names]):
+            yield replace(index, stamp=self._extend_stamp(index))
+
+    def list_label_files(self) -> list[str] | None:
+        """Return the local files that give, or would give, separate images all their annotations.
+
+        The result is None for any other dataset, whose shards have stamps of their own.
+        """
+        return None
 
     def read(
         self, ref: SampleRef, members: Sequence[str] = (), unhashed_members: Sequence[str] = ()

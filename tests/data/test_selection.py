@@ -82,6 +82,33 @@ def test_slices_partition_the_selection_evenly(shards, options):
     assert select_keys(shards, slice="0/1", **options) == all_keys
 
 
+@pytest.mark.parametrize("size", ["limit", "per_class"])
+@pytest.mark.parametrize("part", [None, "1/2"])
+def test_a_larger_sample_contains_a_smaller_one(shards, size, part):
+    samples = [set(select_keys(shards, slice=part, **{size: n})) for n in range(1, 10)]
+    assert samples[-1] and all(small <= large for small, large in itertools.pairwise(samples))
+
+
+@pytest.mark.parametrize("options", [{"limit": 6}, {"per_class": 2}, {"per_class": 3, "limit": 5}])
+def test_a_sample_ignores_the_other_images_and_how_all_are_packed(tmp_path, options):
+    labels = {f"image{i}": i % 3 for i in range(60)}
+    sample = select_keys(str(write_shard(tmp_path / "all.tar", labels)), **options)
+    rest = [item for i, item in enumerate(labels.items()) if item[0] in sample or i % 2][::-1]
+    repacked = [str(write_shard(tmp_path / f"{i}.tar", dict(rest[i::2]))) for i in range(2)]
+    assert sorted(select_keys(repacked, **options)) == sorted(sample)
+
+
+def test_shards_with_the_same_keys_are_sampled_independently(tmp_path):
+    labels = {f"{i:03}": 0 for i in range(100)}
+    tars = [str(write_shard(tmp_path / f"{i}.tar", labels)) for i in range(10)]
+    assert len(set(select_keys(tars, limit=20))) > 15
+
+
+def test_a_limit_after_per_class_does_not_favour_large_classes(tmp_path):
+    tar = str(write_shard(tmp_path / "0.tar", {f"{i}": int(i < 5) for i in range(300)}))
+    assert sum(int(key) < 5 for key in select_keys(tar, per_class=5, limit=6)) == 3
+
+
 @pytest.mark.parametrize("text", ["4/4", "x", "1/0", "-1/4", "1"])
 def test_a_malformed_slice_is_refused(text):
     with pytest.raises(UsageError, match=r"dataset.slice=.*: Write i/n"):

@@ -75,7 +75,7 @@ def test_a_limit_draws_a_random_sample_that_is_the_same_every_time(size):
     sample = select("first")
     assert len(sample) == 4 and {key.partition("/")[0] for key in sample} == {"cat", "dog"}
     assert sample == select("second") == select("seeded", "dataset.seed=0")
-    assert sample != select("ordered", "dataset.seed=null")
+    assert select("reseeded", "dataset.seed=1") != select("ordered", "dataset.seed=null")
 
 
 @pytest.mark.parametrize("command", ["run", "check", "plan", "recommend", "undesirable"])

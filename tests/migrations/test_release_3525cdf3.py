@@ -132,6 +132,24 @@ def test_the_same_command_computes_nothing_and_gives_the_same_means(out):
     assert_has_numbers(pixel_quorum.load_comparison(out).aucs, summary)
 
 
+@pytest.mark.parametrize("is_deleted_first", [True, False])
+def test_a_sample_keeps_its_images_when_another_file_goes_and_the_limit_grows(is_deleted_first):
+    def list_keys():
+        return set(pq.read_table("sweep/results")["key"].to_pylist())
+
+    files, keys = read_row_files("sweep"), list_keys()
+    command = ("run", *NETWORK, "methods=[saliency]", "out=sweep")
+    if not is_deleted_first:
+        assert run_job_inline(*command, "dataset.limit=5") == 0
+    images = sorted(Path("pets").glob("*/*"))
+    next(x for x in images if f"{x.parent.name}/{x.stem}" not in keys).unlink()
+    for limit in (5, 3):
+        assert run_job_inline(*command, f"dataset.limit={limit}") == 0
+        assert read_row_files("sweep") == files
+    assert run_job_inline(*command, "dataset.limit=8") == 0
+    assert len(list_keys()) == 8
+
+
 def test_the_rows_of_python_objects_open_and_the_same_script_computes_nothing():
     files, stored = read_row_files("objects"), pq.read_table("objects/summary.parquet")
     means = pixel_quorum.load_comparison("objects").aucs["auc_probability"]

@@ -21,3 +21,10 @@ def draw_sort_key(image: tuple[str, ...], seed: int) -> int:
     """Hash an image without the name of its dataset, which a folder's only shard has too."""
     dataset, shard, key = image
     return hash_name(seed, "" if shard == dataset else shard, key)
+
+
+def mix_bits(value_N: np.ndarray) -> np.ndarray:
+    """Scramble uint64 values one to one, with the constants of SplitMix64 (Steele et al., 2014)."""
+    for shift, factor in ((30, 0xBF58476D1CE4E5B9), (27, 0x94D049BB133111EB), (31, 1)):
+        value_N = (value_N ^ (value_N >> np.uint64(shift))) * np.uint64(factor)
+    return value_N
