@@ -16,6 +16,7 @@ from ..analysis.report.image_reader import RunImageReader
 from ..analysis.statistics.units import ImageName, Units, list_image_names
 from ..audits.findings.first_pass.duplicates import find_copies, make_thumbnail, read_grey_picture
 from ..audits.repair.source import FindingsSource
+from ..audits.verdict.audited_data import drop_training_rows
 from ..audits.verdict.records import read_verdict_record
 from ..audits.verdict.results import build_verdict
 from ..core.components import compute_fingerprint
@@ -38,7 +39,7 @@ class ImageGroups:
         failure_groups: The description and the images of each error slice, by its ID.
         subjects: The images of each subject, or None if they have not been read.
         threshold: The decision threshold of these weights, if they were given one.
-        unfit_images: The images that the audit's checks have ruled out, such as leaked images.
+        unfit_images: The images that the audit has ruled out, such as training or leaked images.
         problems: The titles of the problems that the audit of these weights has found.
     """
 
@@ -64,7 +65,11 @@ def load_image_groups(baseline: Baseline, sources: Sequence[FindingsSource]) -> 
         record = read_verdict_record(source.run, verdict)
         for group in record["failure_groups"]:
             groups.failure_groups[group["id"]] = (group["description"], group["images"])
-        groups.unfit_images = record["unfit_images"] or groups.unfit_images
+        held_out, _ = drop_training_rows(
+            stored.evidence, verdict.setup.split, verdict.setup.split_column
+        )
+        training = sorted({*list_image_names(stored.evidence)} - {*list_image_names(held_out)})
+        groups.unfit_images = [*record["unfit_images"], *training] or groups.unfit_images
         if verdict.columns is not None:  # The search has described and compared its images.
             groups.duplicates = verdict.units.copies
         groups.subjects = verdict.units.subjects or groups.subjects

@@ -109,3 +109,18 @@ def test_a_threshold_that_cannot_be_applied_is_refused():
     compute("methods=[random_0]")
     with pytest.raises(UsageError, match="have no probabilities"):
         check(2, "threshold=0.9")
+
+
+@pytest.mark.thorough
+def test_a_check_leaves_out_the_training_images_that_the_audit_has_left_out():
+    paths = list(map(str, sorted(Path("pets").rglob("*.png"))))
+    lines = [
+        f"{x},{Path(x).parent.name},{'train' if i % 3 else 'val'}" for i, x in enumerate(paths)
+    ]
+    Path("all.csv").write_text("\n".join(["path,label,split", *lines]))
+    Path("keys.txt").write_text("\n".join(paths))
+    model = (*pets.SETTINGS[:3], "model.weights=v1.pth", "label_check=skip")
+    steps = ("findings.concepts=0", "evidence.enabled=false", "findings.image_text_model=null")
+    run_job_inline("audit", "all.csv", "dataset.keys=keys.txt", *model, *steps, "out=run")
+    counts = {x["n"] for x in check(2)["quantities"] if x["kind"] == "accuracy"}
+    assert counts == {N_IMAGES // 3}

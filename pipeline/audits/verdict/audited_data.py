@@ -171,7 +171,7 @@ def drop_training_rows(
     kept = rows.filter(pa.array([name in held_out for name in splits]))
     names = _quote(sorted(held_out))
     return kept, [
-        f"The figures are those of the split {names}. The shortcuts, repairs and regression checks "
+        f"The figures are those of the split {names}. The shortcuts and repairs "
         "of this run also use training images, so audit that split into a new out."
     ]
 
