@@ -20,6 +20,7 @@ confidence: 0.95  # The confidence level of all intervals and comparisons.
 seed: 0  # The seed of the bootstrap.
 gallery: 24  # The number of images in the report's gallery.
 display_names: {}  # The names of methods in the report, figures and tables for papers, as in display_names.moxi_fast=Ours. The run directory remembers them.
+shards: null  # The new location of the run's images. null means that they have not moved.
 plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].
 lock:
   wait_s: 600  # Seconds that a join waits for another command that is writing to out. 0 fails at once.

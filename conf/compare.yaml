@@ -21,5 +21,6 @@ fail_if:  # The exit status is 3 if any game, method and objective violates a th
   flips: null  # The maximum fraction of changed predictions.
   loss: null  # The maximum mean loss, which is a falling insertion AUC or a rising deletion AUC.
   change: null  # The maximum mean difference of the metric, in either direction.
+shards: null  # The new location of the run's images. null means that they have not moved.
 plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].
 rows: current  # The stored rows to use: current (all models and settings, without images that were removed or have changed) | last (those of the last command) | all

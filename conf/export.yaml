@@ -10,5 +10,6 @@ only: []  # The methods to export, such as only=[gradcam,moxi_insertion]. An emp
 to: null  # The destination directory or fsspec URL. null means <out>/maps/<what>_<format>, followed by the size if maps are enlarged.
 size: stored  # stored (a heatmap keeps its at most 56 x 56 cells, and other maps have the size of the model's input), input (heatmaps are interpolated to that size) or image (all maps get the original size, with NaN or transparency where the model saw nothing).
 workers: 4  # The number of threads.
+shards: null  # The new location of the run's images. null means that they have not moved.
 plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].
 rows: current  # The stored rows to use: current (all models and settings, without images that were removed or have changed) | last (those of the last command) | all

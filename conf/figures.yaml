@@ -13,4 +13,5 @@ double: 6.75  # The width of a two-column figure, in inches, including the gap b
 dpi: 300  # The resolution of PNG files.
 keys: []  # The images of the grids, by their keys. An empty list takes the first four images of the subset.
 only: []  # The methods to draw, in the order of the grids. An empty list takes all.
+shards: null  # The new location of the run's images. null means that they have not moved.
 plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].

@@ -9,5 +9,6 @@ shard: null  # The shard of the image. It is only needed if several shards conta
 only: []  # The methods to draw, such as only=[gradcam]. An empty list draws all methods.
 file: null  # The path of the figure, which ends in .png, .pdf, .svg or .jpg. null uses <out>/shown/<key>.png.
 dpi: 130  # The resolution of the figure.
+shards: null  # The new location of the run's images. null means that they have not moved.
 plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].
 rows: current  # The stored rows to use: current (all models and settings, without images that were removed or have changed) | last (those of the last command) | all

@@ -58,6 +58,7 @@ class CompareConfig:
     confidence: float = setting(0.95, inside(0, 1))
     gallery: int = setting(12, at_least(0))
     fail_if: FailIfConfig = field(default_factory=FailIfConfig)
+    shards: Any = None
     plugins: list[str] = field(default_factory=list)
     rows: str = setting("current", one_of(*ROW_CHOICES))
 

@@ -42,6 +42,7 @@ class ExportConfig:
     to: str | None = setting(None, WRITABLE_DIRECTORY)
     size: str = setting("stored", one_of(*EXPORT_SIZES))
     workers: int = setting(4, at_least(1))
+    shards: Any = None
     plugins: list[str] = field(default_factory=list)
     rows: str = setting("current", one_of(*ROW_CHOICES))
 

@@ -50,6 +50,7 @@ class FiguresConfig:
     dpi: int = setting(300, at_least(1))
     keys: list[str] = field(default_factory=list)
     only: list[str] = field(default_factory=list)
+    shards: Any = None
     plugins: list[str] = field(default_factory=list)
 
 

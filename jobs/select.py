@@ -41,10 +41,12 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.core.storage import open_rows, write_output
     from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.data.key_lists import format_key_list
+    from pixel_quorum.data.run_images import check_images
 
     config = read_options(SelectConfig, settings)
-    columns = ["shard", "key", "label", "prediction", "status"]
-    rows = open_rows(config.out, CURVES, config.rows).read(columns).to_pylist()
+    run = open_rows(config.out, CURVES, config.rows)
+    rows = run.read(["dataset", "shard", "key", "label", "prediction", "status"]).to_pylist()
+    check_images(run, ((row["dataset"], row["shard"], row["key"]) for row in rows))
     labels = choose_images(
         rows, per_class=config.per_class, classes=config.classes, mistakes=config.mistakes
     )

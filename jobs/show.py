@@ -31,6 +31,7 @@ class ShowConfig:
     only: list[str] = field(default_factory=list)
     file: str | None = None
     dpi: int = setting(130, at_least(20))
+    shards: Any = None
     plugins: list[str] = field(default_factory=list)
     rows: str = setting("current", one_of(*ROW_CHOICES))
 
@@ -46,6 +47,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.curves.report import image_figure, pair_links
     from pixel_quorum.curves.report.gallery_tiles import OrderGallery
     from pixel_quorum.curves.rows import CURVES
+    from pixel_quorum.data.run_images import check_images
     from pixel_quorum.studies.base.titles import build_group_names
 
     config = read_options(ShowConfig, settings)
@@ -56,6 +58,7 @@ def main(settings: dict[str, Any]) -> None:
     run = open_rows(config.out, CURVES, config.rows)
     all_rows = read_image_rows(run, config.key, config.shard)
     rows = _select_methods(all_rows, config.only, config.key)
+    check_images(run, [(x["dataset"], x["shard"], x["key"]) for x in rows], config.plugins)
     styles = MethodStyles.load_for_runs([run])
     gallery = OrderGallery(run, build_group_names(rows, run.read_stored_settings()), config.plugins)
     entry = gallery.build_entry(rows, image_figure.build_panels)

@@ -21,6 +21,7 @@ from ..core.components.limits import AUC_COLUMNS
 from ..core.storage import RunDir
 from ..core.system.counts import format_count
 from ..core.system.terminal import ProgressLines
+from ..data.stored_images import TABLE_STEM
 from ..studies.base import AggregationOptions, CellScore, Study, StudySummary
 from ..studies.base.summary import Panel
 from ..studies.base.work import build_methods
@@ -28,7 +29,6 @@ from .analysis.aggregate import (
     CurvesAggregate,
     aggregate_curves,
 )
-from .analysis.annotations import ANNOTATIONS_FILE_STEM, build_annotations_table
 from .analysis.comparison_groups import GroupLabels
 from .analysis.curve_sums import AUC_NAMES
 from .analysis.paper_tables import PUBLISHED_COLUMNS
@@ -136,8 +136,7 @@ def summarize_curves(
 
 
 def _build_image_files(scores: Scores) -> dict[str, Iterable[pa.Table] | None]:
-    annotations = build_annotations_table(scores.annotations)
-    return {"scores": scores.iter_batches(), ANNOTATIONS_FILE_STEM: annotations and [annotations]}
+    return {"scores": scores.iter_batches(), TABLE_STEM: [scores.annotations.table.to_arrow()]}
 
 
 def _collect_texts(views: ResultViews) -> dict[str, str]:

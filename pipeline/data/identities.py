@@ -4,7 +4,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import PurePosixPath
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from ..errors import UsageError
 from .description import join_examples
@@ -13,6 +13,7 @@ from .members import WholeFile
 from .parsing.number_parsing import is_missing_value
 from .sample_columns import read_columns
 from .samples import SampleRef
+from .selection import ShardSelection, select_slice
 from .shards import Shards
 
 NO_IDENTITY = "none"
@@ -33,6 +34,8 @@ _USUAL_COLUMNS = (
 _ROUNDED_NUMBER = re.compile(r"\d([.,]\d+)?E\+\d+", re.IGNORECASE)
 """Matches a long ID of which a spreadsheet has kept only the first digits."""
 
+ColumnReader = Callable[[Sequence[SampleRef]], Sequence[Mapping[str, Any]]]
+
 
 class Identities(NamedTuple):
     """The subjects of a dataset's images.
@@ -51,12 +54,21 @@ class Identities(NamedTuple):
     warning: str = ""
 
 
-def read_identities(data: Shards) -> Identities:
-    """Read the subjects of the chosen images. A setting that fits no image raises UsageError."""
+def read_identities(
+    data: Shards,
+    selections: Sequence[ShardSelection] | None = None,
+    read: ColumnReader = read_columns,
+) -> Identities:
+    """Read the subjects of some images, which by default are those that the dataset selects.
+
+    A setting that fits no image raises UsageError.
+    """
     if data.identity == NO_IDENTITY:
         return Identities({})
-    refs = list(data.index())
-    setting, columns = _choose_setting(data, refs[:: max(1, len(refs) // N_PROBED_SAMPLES)])
+    selections = list(data.select_samples()) if selections is None else selections
+    n_images = sum(len(positions) for _, positions in selections)
+    probed = select_slice(selections, 0, max(1, n_images // N_PROBED_SAMPLES))
+    setting, columns = _choose_setting(data, _list_refs(probed), read)
     if setting is None:
         placeholders = _recognise_columns(columns)
         warning = (
@@ -65,15 +77,18 @@ def read_identities(data: Shards) -> Identities:
             f"images, the intervals are too narrow. {UNSETTLED_SUBJECTS_DOUBT}"
         )
         return Identities({}, warning=warning if placeholders else "")
-    source, subjects = _read_subjects(setting, refs, columns)
+    refs = _list_refs(selections)
+    source, subjects = _read_subjects(setting, refs, columns, read)
     subjects = list(map(_normalise_number, subjects))
     values = {(ref.shard, ref.key): name for ref, name in zip(refs, subjects, strict=True) if name}
-    if data.identity is None and _are_classes(data, subjects):
+    is_guessed = data.identity is None
+    labels = [x for own in selections if is_guessed for x in data.read_shard_labels(*own).tolist()]
+    if is_guessed and _are_classes(labels, subjects):
         warning = (
             f"Each class has one value of {source}, so the classes are taken to be the subjects. "
             "The figures say nothing about other subjects."
         )
-        if not _are_class_names(data, subjects):  # Each class may show a single patient.
+        if not _are_class_names(data, labels, subjects):  # Each class may show a single patient.
             warning += f" {UNSETTLED_SUBJECTS_DOUBT}"
         return Identities({}, warning=warning)
     if data.identity is not None and refs and not values:
@@ -100,10 +115,10 @@ def build_subject_reader(
 
     Unlike `read_identities`, this does not index the dataset. Columns are recognised in `probed`.
     """
-    setting, columns = _choose_setting(data, probed)
+    setting, columns = _choose_setting(data, probed, read_columns)
     if setting in (None, NO_IDENTITY):
         return lambda refs: [""] * len(refs)
-    return lambda refs: _read_subjects(str(setting), refs, columns)[1]
+    return lambda refs: _read_subjects(str(setting), refs, columns, read_columns)[1]
 
 
 def build_path_reader(setting: str) -> Callable[[str], str]:
@@ -146,12 +161,18 @@ def list_path_settings(keys: Sequence[str]) -> list[str]:
     ]
 
 
-def _choose_setting(data: Shards, probed: Sequence[SampleRef]) -> tuple[str | None, list[str]]:
+def _list_refs(selections: Iterable[ShardSelection]) -> list[SampleRef]:
+    return [ref for index, positions in selections for ref in index.iter_refs(positions)]
+
+
+def _choose_setting(
+    data: Shards, probed: Sequence[SampleRef], read: ColumnReader
+) -> tuple[str | None, list[str]]:
     """Return the given or recognised value of `dataset.identity`, and the samples' columns.
 
     A column in which all samples have one value is not recognised, because anonymisers write those.
     """
-    records = list(read_columns(probed))
+    records = read(probed)
     columns = sorted({name for record in records for name in record})
     if data.identity is not None:
         return str(data.identity), columns
@@ -163,7 +184,7 @@ def _choose_setting(data: Shards, probed: Sequence[SampleRef]) -> tuple[str | No
 
 
 def _read_subjects(
-    setting: str, refs: Sequence[SampleRef], columns: Iterable[str]
+    setting: str, refs: Sequence[SampleRef], columns: Iterable[str], read: ColumnReader
 ) -> tuple[str, list[str]]:
     """Return the source in words, and the subject of each sample or an empty string."""
     name = _simplify(setting.removeprefix("json."))
@@ -171,7 +192,7 @@ def _read_subjects(
     if column is None and re.fullmatch(r"[^\W\d][\w ]*", setting):
         column = setting  # As a pattern, a plain word would give all its images one subject.
     if column is not None and not _is_folder_level(setting):
-        cells = (str(record.get(column, "")).strip() for record in read_columns(refs))
+        cells = (str(record.get(column, "")).strip() for record in read(refs))
         subjects = ["" if is_missing_value(cell) else cell.removesuffix(".0") for cell in cells]
         return f"the column {column}", subjects
     read_path = build_path_reader(setting)
@@ -197,16 +218,15 @@ def _recognise_columns(columns: Sequence[str]) -> list[str]:
     ]
 
 
-def _are_classes(data: Shards, subjects: Sequence[str]) -> bool:
+def _are_classes(labels: Sequence[int], subjects: Sequence[str]) -> bool:
     """Return whether subjects and labels correspond one to one, as in face recognition."""
-    labels = data.read_labels().tolist()
     n_pairs = len(set(zip(labels, subjects, strict=True)))
     return n_pairs == len(set(labels)) == len(set(subjects)) > 1
 
 
-def _are_class_names(data: Shards, subjects: Sequence[str]) -> bool:
+def _are_class_names(data: Shards, labels: Sequence[int], subjects: Sequence[str]) -> bool:
     """Return whether the classes are named or numbered after the subjects."""
-    names = data.names() or map(str, data.read_labels().tolist())
+    names = data.names() or map(str, labels)
     return set(subjects) <= set(map(_normalise_number, names))
 
 

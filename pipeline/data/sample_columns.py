@@ -17,7 +17,7 @@ READER_THREADS = 16
 USUAL_HEADER_BYTES = 1 << 16
 
 
-def parse_columns(member: bytes) -> dict[str, Any]:
+def parse_columns(member: bytes | str) -> dict[str, Any]:
     """Return the single values in a sample's JSON and in its field `attributes`, by name."""
     try:
         record = json.loads(member)
@@ -45,15 +45,18 @@ def _read_sample_columns(ref: SampleRef, with_header: bool) -> dict[str, Any]:
         return {}
     try:
         member = read_sample_members(ref, ["json"]).get("json", b"{}")
-        return (_read_header_columns(ref) if with_header else {}) | parse_columns(member)
+        return (read_header_columns(ref) if with_header else {}) | parse_columns(member)
     except ValueError, FileNotFoundError, PermissionError:  # The sample becomes a failed row.
         return {}
 
 
-def _read_header_columns(ref: SampleRef) -> dict[str, str]:
+def read_header_columns(ref: SampleRef) -> dict[str, str]:
     """Read the columns of a DICOM file, if possible from its first bytes alone."""
     name = next(filter(ref.members.__contains__, EXTENSIONS_BY_FORMAT["DICOM"]), None)
     if name is None:
         return {}
-    columns = read_dicom_columns(read_member_start(ref, name, USUAL_HEADER_BYTES))
-    return columns or read_dicom_columns(read_sample_members(ref, [name])[name])
+    try:
+        columns = read_dicom_columns(read_member_start(ref, name, USUAL_HEADER_BYTES))
+        return columns or read_dicom_columns(read_sample_members(ref, [name])[name])
+    except ValueError, FileNotFoundError, PermissionError:
+        return {}

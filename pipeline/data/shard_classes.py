@@ -49,13 +49,15 @@ class ShardClasses(ShardSource):
 
     _model_class_names: ClassVar[Sequence[str]] = ()
     """The class names that `with_model_class_names` has set on this instance."""
+    _known_own_names: ClassVar[list[str] | None] = None
+    """The same for `with_own_class_names`."""
 
     def names(self) -> list[str] | None:
         """Read the class names from `class_names` or else from the data. None if there are none."""
         if self.class_names is None or self._names_own_file:
-            if not self._data_class_names:
+            if not self.own_class_names:
                 self._read_directory_class_names()  # This reports a malformed file.
-            return self._data_class_names or None
+            return self.own_class_names or None
         if self.class_names == "imagenet":
             return [spellings[0] for spellings in load_imagenet_spellings()]
         return read_class_names("dataset.class_names", self.class_names, CLASS_NAMES_ADVICE)
@@ -63,17 +65,17 @@ class ShardClasses(ShardSource):
     def list_unmatched_names(self) -> list[str]:
         """Return the data's own class names, if `class_names` has none of them and renames them."""
         is_renamed = self.class_names is not None and self._class_mapping is None
-        return self._data_class_names if is_renamed and not self._lists_tar_classes else []
+        return self.own_class_names if is_renamed and not self._lists_tar_classes else []
 
     @property
     def has_own_names(self) -> bool:
         """Whether the data names its classes. Otherwise, a label is an index into `names`."""
-        return bool(self._data_class_names)
+        return bool(self.own_class_names)
 
     @cached_property
     def attribute(self) -> str:
         """The name of the one attribute of which the labels say no or yes, or an empty string."""
-        names = self._data_class_names
+        names = self.own_class_names
         if isinstance(self.label, list) and len(self.label) == 1:
             return self.label[0]
         return names[1] if len(names) == 2 and names[0] == f"not {names[1]}" else ""
@@ -84,12 +86,18 @@ class ShardClasses(ShardSource):
 
     def count_own_classes(self) -> int:
         """Count the classes that the data itself names."""
-        return len(self._data_class_names)
+        return len(self.own_class_names)
 
     def with_model_class_names(self, names: Sequence[str]) -> Self:
         """Copy the dataset, so that textual labels are looked up among a model's classes."""
         dataset = copy(self)
         dataset.__dict__["_model_class_names"] = list(names)
+        return dataset
+
+    def with_own_class_names(self, names: Sequence[str]) -> Self:
+        """Copy a dataset of separate files, which can then read a sample without listing them."""
+        dataset = copy(self)
+        dataset.__dict__["_known_own_names"] = list(names)
         return dataset
 
     def list_open_class_levels(self) -> list[ClassLevel]:
@@ -102,7 +110,7 @@ class ShardClasses(ShardSource):
 
         The labels of a dataset without class names are taken to cover `n_unnamed` classes.
         """
-        own = (i for i in range(len(self._data_class_names) or n_unnamed) if i not in unknown)
+        own = (i for i in range(len(self.own_class_names) or n_unnamed) if i not in unknown)
         return [index for label in own for index in self.list_classes_of(label)]
 
     @cached_property
@@ -115,7 +123,7 @@ class ShardClasses(ShardSource):
             return False
         if not are_names_numbered_from_one(str(self.class_names)):
             return False
-        if self._data_class_names:
+        if self.own_class_names:
             return False
         index = next(self._load_indexes(self._list_shards()[:1]))
         if self._label_member == "cls":
@@ -212,7 +220,7 @@ class ShardClasses(ShardSource):
         return parse_class_names(text, url, is_json=False) if text else None
 
     @property
-    def _data_class_names(self) -> list[str]:
+    def own_class_names(self) -> list[str]:
         """The names of the tars' classes, of the directories in archives, or else of the boxes."""
         names = self._archived_folder.layout.class_names if self._archived_folder else []
         return self._tar_class_names or names or self._box_label_names
@@ -231,12 +239,12 @@ class ShardClasses(ShardSource):
         It is also None if `class_names` is not set or repeats the tars' names, or if the data has
         no class names.
         """
-        if self.class_names is None or not self._data_class_names:
+        if self.class_names is None or not self.own_class_names:
             return None
         if self._lists_tar_classes:
             return None
         listed = self._readable_class_names if self._tar_class_names else self.names() or []
-        matches = match_class_names(self._data_class_names, expand_class_spellings(listed))
+        matches = match_class_names(self.own_class_names, expand_class_spellings(listed))
         return dict(enumerate(matches)) if any(matches) else None
 
 

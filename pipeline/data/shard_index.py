@@ -6,6 +6,7 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from .samples import SampleRef
 
@@ -68,6 +69,10 @@ class ShardIndex:
         number = self.samples.schema.get_field_index("error")
         column = pa.array(errors, pa.string())
         return replace(self, samples=self.samples.set_column(number, "error", column))
+
+    def find_positions(self, keys: Sequence[str]) -> np.ndarray:
+        """Return the ascending positions of those keys that the shard has."""
+        return np.flatnonzero(np.asarray(pc.is_in(self.keys, pa.array(keys, pa.string()))))
 
     def get_ref(self, position: int) -> SampleRef:
         """Locate one sample."""

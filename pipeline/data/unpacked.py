@@ -30,7 +30,7 @@ from .packers.entries import Entry, Reader, count_entries
 from .packers.image_files import ImageFiles
 from .packers.inspection import PlannedSample, format_missing_images, inspect_entries
 from .packers.list_formats import LIST_SUFFIXES
-from .packers.metadata_lists import CombinedLists, find_metadata_lists
+from .packers.metadata_lists import METADATA_FILE_NAMES, CombinedLists, find_metadata_lists
 from .packers.stray_lists import explain_stray_lists, list_unlisted_images
 from .patterns import expand_braces
 from .samples import SampleRef
@@ -71,12 +71,21 @@ class Images(Shards):
         """Return the names from `class_names`, or else the names in the data, or else None."""
         if self.class_names is not None:
             return super().names()
-        return self._data_class_names or None
+        return self.own_class_names or None
 
     def get_folder_layout(self) -> FolderLayout | None:
         """Return the meaning of the images' directories, or None for lists and tables."""
         reader = None if self._tables else self._reader
         return reader.layout if isinstance(reader, ImageFiles) else None
+
+    def list_label_files(self) -> list[str] | None:
+        """Return the lists that were read, and those that a directory could gain."""
+        if self._tables or self._attached_boxes or not all(map(to_local_path, self._paths)):
+            return None
+        reader, directory = self._reader, self._local_directory
+        readers = reader.readers.values() if isinstance(reader, CombinedLists) else [reader]
+        lists = [os.path.join(x.root, x.file) for x in readers if isinstance(x, CsvFile)]
+        return lists + [f"{directory}/{name}" for name in METADATA_FILE_NAMES if directory]
 
     def describe_source(self, indexes: Sequence[ShardIndex]) -> SourceDescription:
         """Say where the images, classes and splits come from, and what was left out."""
@@ -110,8 +119,10 @@ class Images(Shards):
         return None
 
     @property
-    def _data_class_names(self) -> list[str]:
+    def own_class_names(self) -> list[str]:
         """The class names that the directories, the list, the tables or the boxes provide."""
+        if self._known_own_names is not None:
+            return self._known_own_names
         names = list(self._tables.class_names if self._tables else self._reader.class_names())
         return names or self._box_label_names
 

@@ -115,7 +115,7 @@ class _OverlapMeter:
         self._run = run
         self._pairs = pairs.rename_columns(run.kind.identity_columns)
         fingerprint = pc.min(self._pairs["fingerprint"]).as_py()
-        self.reader = RunImageReader(fingerprint, run.index_stored_settings(), plugins)
+        self.reader = RunImageReader(run, run.index_stored_settings()[fingerprint], plugins)
         self._attributions: dict[int, Row] = {}
 
     def has_boxes(self, image: ImageName, field: str) -> bool:

@@ -358,7 +358,7 @@ def _apply_audit(rows: pa.Table, groups: ImageGroups) -> tuple[pa.Table, list[st
     if n_dropped := len(set(iter_image_names(rows)) & unfit) if unfit else 0:
         notes.append(
             f"The accuracy leaves out {format_count(n_dropped, 'images')} that the audit has ruled "
-            "out, such as copies of training images."
+            "out, such as training images and their copies."
         )
     return fit_rows, notes, []
 
@@ -388,7 +388,7 @@ def _build_prediction_tests(
 ) -> PredictionTests:
     """Collect the baseline's groups and class names. The units are sought if necessary."""
     stored = replace(check_inputs.before.stored, dataset=check_inputs.dataset)
-    reader = RunImageReader("baseline", {"baseline": stored}, options.plugins)
+    reader = RunImageReader(RunDir(baseline.run, CURVES), stored, options.plugins)
     groups = load_image_groups(
         baseline, check_inputs.reference.sources if check_inputs.reference else ()
     )
@@ -397,7 +397,8 @@ def _build_prediction_tests(
         out = Storage(options.out)
         groups.duplicates = find_duplicates(out, check_inputs.before, reader) if is_wanted else []
     if groups.subjects is None and not reader.open_error:
-        groups.subjects = group_images(read_identities(reader.data).values)
+        selections = reader.images.locate(dict.fromkeys(iter_image_names(check_inputs.before.rows)))
+        groups.subjects = group_images(read_identities(reader.data, selections).values)
     return PredictionTests(
         groups=groups,
         thresholds=(groups.threshold, _choose_threshold(options, groups, check_inputs)),

@@ -18,6 +18,7 @@ from ..audits.repair.retests import Reference
 from ..core.storage import Storage
 from ..core.storage.provenance import StoredSettings
 from ..curves.rows import CURVES
+from ..data.run_images import MOVED_ADVICE
 from ..errors import UsageError
 from ..models.saved_program import PROGRAM_PLUGIN
 from .baselines import Baseline
@@ -59,8 +60,10 @@ def advise_moved_images() -> Iterator[None]:
     try:
         yield
     except UsageError as error:
-        if str(error).startswith(("dataset.path", "dataset.shards")):
-            error.args = (f"{error} If the baseline's images have moved, add shards=<path>.",)
+        if str(error).startswith(("dataset.path", "dataset.shards")) and MOVED_ADVICE not in str(
+            error
+        ):
+            error.args = (f"{error} {MOVED_ADVICE}",)
         raise
 
 

@@ -14,7 +14,7 @@ from ..core.components.options import read_options
 from ..core.storage import RowScope, RunView, Storage
 from ..core.storage.gaps import list_gaps
 from ..core.system.patience import announce_if_slow
-from ..data.listings import IMAGE_OPTIONS
+from ..data.listings import IMAGE_OPTIONS, share_listings
 from ..studies.base import AggregationOptions, StudySummary, registry
 from . import tracking
 from .config.job_schemas import AggregateConfig
@@ -28,6 +28,7 @@ SHARED_SETTINGS = ("out", "tracking", "plugins", "display_names")
 """The settings that a command which computes rows passes on to their aggregation."""
 
 
+@share_listings()
 def aggregate_and_report(
     settings: dict[str, Any],
     scopes: Mapping[str, RowScope | None] | None = None,

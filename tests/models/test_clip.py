@@ -22,7 +22,9 @@ from pixel_quorum.analysis.report.image_reader import RunImageReader
 from pixel_quorum.api import explain
 from pixel_quorum.attribution.methods.gradcam import GradCam
 from pixel_quorum.core.components import compute_fingerprint
+from pixel_quorum.core.storage import RunDir
 from pixel_quorum.core.storage.provenance import StoredSettings
+from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.answers.similarity import Similarity
 from pixel_quorum.inference.masking.token_drop import TokenDrop
@@ -272,7 +274,7 @@ def test_reports_use_zero_shot_class_names(demo_shards):
         (model | {"classes": "gone.txt"}, "class 1"),
     ):
         stored = StoredSettings(preprocessing=preprocessing, dataset=dataset, model=options)
-        reader = RunImageReader("x", {"x": stored}, ())
+        reader = RunImageReader(RunDir("memory://none", CURVES), stored, ())
         assert reader.format_class(1) == expected and reader.open_error is None
 
 

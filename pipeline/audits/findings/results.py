@@ -88,7 +88,7 @@ class StoredFindings:
             reason: The sentence on why there are no findings.
         """
         reader = RunImageReader(
-            rows["fingerprint"][0].as_py(), run.index_stored_settings(), plugins
+            run, run.index_stored_settings()[rows["fingerprint"][0].as_py()], plugins
         )
         return cls(verdict=reason, evidence=rows, image_reader=reader, units=Units.load(run))
 
@@ -215,7 +215,7 @@ def load_findings(
             verdict=f"The search for shortcuts is unfinished or outdated. Run {EVIDENCE.job} again."
         )
     evidence = read_images(run, manifest) if with_images else EVIDENCE.schema.empty_table()
-    reader = RunImageReader(manifest["evidence"], run.index_stored_settings(), options.plugins)
+    reader = RunImageReader(run, run.index_stored_settings()[manifest["evidence"]], options.plugins)
     units = Units.load(run)
     if reason := manifest.get("not_searched"):
         return StoredFindings(

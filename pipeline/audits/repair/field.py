@@ -99,10 +99,9 @@ class FieldImages:
         if n_left_out := len(names) - len(rows):
             notes.append(f"{n_left_out} field images have no label or failed, and were left out.")
         notes += _check_class_order(rows, model, label_check)
-        settings_by_fingerprint = RunDir(settings["out"], REPAIR).index_stored_settings()
-        reader = RunImageReader(
-            rows["fingerprint"][0].as_py(), settings_by_fingerprint, settings["plugins"]
-        )
+        run = RunDir(settings["out"], REPAIR)
+        own_settings = run.index_stored_settings()[rows["fingerprint"][0].as_py()]
+        reader = RunImageReader(run, own_settings, settings["plugins"])
         shards = [FIELD_SHARD_PREFIX + shard for shard in rows["shard"].to_pylist()]
         rows = rows.set_column(rows.column_names.index("shard"), "shard", [shards])
         described = rows.select(["shard", "key", "content", "label"]).to_pylist()

@@ -1,54 +1,33 @@
-"""Read what the data set says about each image: its attributes and the size of its objects.
+"""Complete the table of images with their attributes, their subjects and the size of their objects.
 
-The rows do not store these values, because no fingerprint would notice a corrected attribute. An
-aggregation keeps them in `<out>/annotations.parquet`, and reads a shard again if it has changed.
+The rows do not store these values, because no fingerprint would notice a corrected attribute. A
+sample is read again if its shard has changed.
 """
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from functools import cached_property, partial
+from typing import Any
 
 import numpy as np
-import pyarrow as pa
-import pyarrow.compute as pc
 
-from ...analysis.statistics.groups import IMAGE_COLUMNS
-from ...analysis.statistics.summary_files import load_table
+from ...analysis.statistics.units import Units, group_images
 from ...attribution.metrics.boxes import Boxes
 from ...attribution.metrics.masks import MaskReader
 from ...core.components import build_component, compute_fingerprint
 from ...core.storage import RunDir
-from ...core.system.credentials import redact_secrets
 from ...data import SampleRef
+from ...data.identities import read_identities
 from ...data.members import read_sample_members
-from ...data.sample_columns import READER_THREADS, parse_columns
+from ...data.run_images import locate_run_images
+from ...data.sample_columns import READER_THREADS, parse_columns, read_header_columns
+from ...data.selection import ShardSelection
 from ...data.shards import Shards
+from ...data.stored_images import ImageId, ImageRecord, ImageTable
 from ...errors import UsageError
-
-ANNOTATIONS_FILE_STEM = "annotations"
-SCHEMA = pa.schema(
-    [
-        *((name, pa.string()) for name in (*IMAGE_COLUMNS, "stamp", "attributes")),
-        ("object_share", pa.float64()),
-    ]
-)
-
-ImageName = tuple[str, ...]
-"""The data set, the shard and the key of an image."""
-
-
-class Annotation(NamedTuple):
-    """One image's attributes as JSON, and the share of its pixels that its objects cover.
-
-    `stamp` changes with the shard and with the settings that say how objects are read.
-    """
-
-    stamp: str = ""
-    attributes: str = "{}"
-    object_share: float | None = None
 
 
 @dataclass(frozen=True)
@@ -63,101 +42,108 @@ class _ObjectReader:
         masks = self.masks and [repr(self.masks), *self.masks.stamp_masks()]
         return compute_fingerprint([self.boxes.field, self.boxes.form, masks])
 
-    def read_annotation(self, data: Shards, ref: SampleRef, stamp: str) -> Annotation:
-        """Read a sample, whose image is only needed if it has objects. Damage gives no values."""
-        attributes, share = {}, None
+    def read_columns(self, ref: SampleRef) -> tuple[dict[str, Any], bool]:
+        """Return a sample's columns, and whether it has objects. Damage gives no values."""
         with suppress(ValueError, TypeError):
             member = read_sample_members(ref, ["json"]).get("json", b"{}")
-            attributes = {
-                name: value
-                for name, value in parse_columns(member).items()
-                if not name.startswith("box_")
-            }
-            if self.masks:
-                share = self.masks.measure_object_share(data.read(ref, self.masks.members))
-            elif isinstance(record := json.loads(member), dict) and record.get(self.boxes.field):
-                share = self.boxes.measure_object_share(data.read(ref, self.boxes.members))
-        return Annotation(stamp, json.dumps(redact_secrets(attributes)), share)
-
-
-def read_annotations(
-    run: RunDir, images: Sequence[ImageName], plugins: Sequence[str]
-) -> dict[ImageName, Annotation]:
-    """Return the stored annotations, renewed for those `images` whose data set can be read."""
-    annotations = _load_annotations(run)
-    unchecked: dict[tuple[str, str], list[str]] = {}
-    for dataset, shard, key in images:
-        unchecked.setdefault((dataset, shard), []).append(key)
-    for dataset_settings, reader in _list_datasets(run, plugins):
-        with suppress(UsageError, OSError):
-            if unchecked:
-                data = build_component(dataset_settings, "dataset", plugins)
-                annotations |= _read_changed_samples(data, reader, unchecked, annotations)
-    return annotations
-
-
-def build_annotations_table(annotations: Mapping[ImageName, Annotation]) -> pa.Table | None:
-    """Return the content of annotations.parquet, or None if no image has any annotation."""
-    records = [(*image, *annotation) for image, annotation in annotations.items()]
-    return pa.table(list(zip(*records, strict=True)), schema=SCHEMA) if records else None
-
-
-def _load_annotations(run: RunDir) -> dict[ImageName, Annotation]:
-    try:
-        table = load_table(run, ANNOTATIONS_FILE_STEM).select(SCHEMA.names)
-    except FileNotFoundError, KeyError, pa.ArrowInvalid:  # The data set is read instead.
-        return {}
-    records = zip(*(column.to_pylist() for column in table.columns), strict=True)
-    return {record[:3]: Annotation(*record[3:]) for record in records}
-
-
-def _list_datasets(
-    run: RunDir, plugins: Sequence[str]
-) -> Iterator[tuple[Mapping[str, Any], _ObjectReader]]:
-    """Yield the settings of each data set, beginning with the last command's."""
-    metrics_by_dataset: dict[str, dict[str, Mapping[str, Any]]] = {}
-    for stored in reversed(run.read_stored_settings()):
-        if stored.dataset:
-            dataset = {name: x for name, x in stored.dataset.items() if name != "slice"}
-            metrics = metrics_by_dataset.setdefault(json.dumps(dataset, sort_keys=True), {})
-            metrics[json.dumps(stored.metric, sort_keys=True)] = stored.metric or {}
-    all_metrics = {key: x for own in metrics_by_dataset.values() for key, x in own.items()}
-    components = {}
-    for key, settings in all_metrics.items():
-        with suppress(UsageError, AttributeError, OSError):
-            components[key] = build_component(settings, "metric", plugins)
-    for dataset, metrics in metrics_by_dataset.items():
-        own = [components.get(key) for key in metrics]
-        masks = (x for x in own if isinstance(x, MaskReader) and (x.mask_folder or x.members))
-        boxes = next((x for x in own if isinstance(x, Boxes)), Boxes())
-        yield json.loads(dataset), _ObjectReader(boxes, next(masks, None))
-
-
-def _read_changed_samples(
-    data: Shards,
-    reader: _ObjectReader,
-    unchecked: dict[tuple[str, str], list[str]],
-    stored: Mapping[ImageName, Annotation],
-) -> dict[ImageName, Annotation]:
-    """Read the samples that lack a current annotation, and remove their shards from `unchecked`."""
-    annotations, reader_stamp = {}, reader.stamp
-    with ThreadPoolExecutor(READER_THREADS) as pool:
-        for index, _ in data.select_samples():
-            shard = data.name, index.shard
-            stamp = compute_fingerprint([index.stamp, reader_stamp])
-            keys = [
-                key
-                for key in unchecked.pop(shard, ())
-                if stored.get((*shard, key), Annotation()).stamp != stamp
-            ]
-            positions = np.flatnonzero(
-                np.asarray(pc.is_in(index.keys, pa.array(keys, pa.string())))
+            has_boxes = isinstance(record := json.loads(member), dict) and record.get(
+                self.boxes.field
             )
-            for ref in index.iter_refs(positions):
-                if reader.masks or "json" in ref.members or (*shard, ref.key) in stored:
-                    annotations[*shard, ref.key] = pool.submit(
-                        reader.read_annotation, data, ref, stamp
-                    )
-            if not unchecked:
-                break
-    return {image: future.result() for image, future in annotations.items()}
+            return parse_columns(member), bool(self.masks or has_boxes)
+        return {}, bool(self.masks)
+
+    def measure(self, data: Shards, ref: SampleRef) -> float | None:
+        """Return the share of an image that its objects cover."""
+        metric = self.masks or self.boxes
+        with suppress(ValueError, TypeError, OSError):
+            return metric.measure_object_share(data.read(ref, metric.members))
+        return None
+
+
+class Annotations:
+    """The table of images, renewed for those of some images whose data set can be read.
+
+    Building it raises `UsageError` if one of these images has changed since the run.
+    """
+
+    def __init__(self, run: RunDir, images: Sequence[ImageId], plugins: Sequence[str]):
+        self._run, self._images = run, images
+        self._table = ImageTable.load(run)
+        self._records = self._table.records
+        self._unmeasured: dict[ImageId, partial[float | None]] = {}
+        for found, selections in locate_run_images(run, images, plugins, self._table):
+            with suppress(OSError):
+                reader = _build_object_reader(run, found.data.name, plugins)
+                self._read_changed_samples(found.data, reader, selections)
+                self._read_subjects(found.data, selections)
+
+    def read_units(self) -> Units | None:
+        """Return the images that are not independent, or None if there are none."""
+        stored = Units.load(self._run)
+        subjects = stored.subjects or group_images(
+            {
+                (shard, key): (dataset, record.subject)
+                for dataset, shard, key in self._images
+                if (record := self._records.get((dataset, shard, key))) and record.subject
+            }
+        )
+        return Units(stored.copies, subjects) if stored.copies or subjects else None
+
+    @cached_property
+    def table(self) -> ImageTable:
+        """The table with the sizes of the objects, for which their images have to be read."""
+        with ThreadPoolExecutor(READER_THREADS) as pool:
+            shares = pool.map(lambda measure: measure(), self._unmeasured.values())
+            for image, share in zip(self._unmeasured, shares, strict=True):
+                self._records[image] = self._records[image]._replace(object_share=share)
+        return self._table
+
+    def _read_changed_samples(
+        self, data: Shards, reader: _ObjectReader, selections: Sequence[ShardSelection]
+    ) -> None:
+        stamps, refs, reader_stamp = {}, [], reader.stamp
+        for index, positions in selections:
+            stamp = stamps[index.shard] = compute_fingerprint([reader_stamp, index.stamp])
+            keys = index.keys.take(positions).to_pylist()
+            records = self._table.find_records(data.name, index.shard, keys)
+            refs += index.iter_refs(positions[np.array([x.stamp != stamp for x in records], bool)])
+        with ThreadPoolExecutor(READER_THREADS) as pool:
+            is_in_memory = all(type(ref.members.get("json", b"")) is bytes for ref in refs)
+            results = (map if is_in_memory else pool.map)(reader.read_columns, refs)
+            for ref, (columns, has_objects) in zip(refs, results, strict=True):
+                image = data.name, ref.shard, ref.key
+                record = self._records.get(image, ImageRecord()).with_columns(columns)
+                self._records[image] = record._replace(stamp=stamps[ref.shard], object_share=None)
+                if has_objects:
+                    self._unmeasured[image] = partial(reader.measure, data, ref)
+
+    def _read_subjects(self, data: Shards, selections: Sequence[ShardSelection]) -> None:
+        def read_columns(refs: Sequence[SampleRef]) -> list[dict[str, Any]]:
+            texts = (self._records[data.name, ref.shard, ref.key].attributes for ref in refs)
+            return [
+                read_header_columns(ref) | json.loads(text or "{}")
+                for ref, text in zip(refs, texts, strict=True)
+            ]
+
+        subjects = read_identities(data, selections, read_columns).values
+        for index, positions in selections:
+            for key in index.keys.take(positions).to_pylist():
+                image, subject = (data.name, index.shard, key), subjects.get((index.shard, key))
+                if self._records[image].subject != subject:
+                    self._records[image] = self._records[image]._replace(subject=subject)
+
+
+def _build_object_reader(run: RunDir, dataset: str, plugins: Sequence[str]) -> _ObjectReader:
+    """Read objects as the latest metrics of a data set do."""
+    settings = {
+        json.dumps(stored.metric, sort_keys=True): stored.metric or {}
+        for stored in reversed(run.read_stored_settings())
+        if stored.dataset.get("name") == dataset
+    }
+    metrics = []
+    for metric in settings.values():
+        with suppress(UsageError, AttributeError, OSError):
+            metrics.append(build_component(metric, "metric", plugins))
+    masks = (x for x in metrics if isinstance(x, MaskReader) and (x.mask_folder or x.members))
+    boxes = next((x for x in metrics if isinstance(x, Boxes)), Boxes())
+    return _ObjectReader(boxes, next(masks, None))

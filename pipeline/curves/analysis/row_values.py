@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...analysis.statistics.attributes import read_attribute, read_units, select_subset
+from ...analysis.statistics.attributes import read_attribute, select_subset
 from ...analysis.statistics.groups import IMAGE_COLUMNS, LABEL_COLUMNS, find_groups
 from ...analysis.statistics.pooled_ratios import pool_values
 from ...analysis.statistics.stored_rows import StoredRows
@@ -24,6 +24,7 @@ from ...core.system.name_hashes import hash_names
 from ...studies.base import AggregationOptions
 from ...studies.base.titles import GroupKey, build_group_names
 from ..rows import hide_sampled_curves
+from .annotations import Annotations
 from .common_images import mark_counted_rows
 from .comparison_groups import GroupLabels, ScoredRows
 from .curve_sums import DEFAULT_MEASURE, RESULT_COLUMNS
@@ -89,6 +90,7 @@ def read_row_values(run: RunDir, options: AggregationOptions) -> RowValues:
     errors = failed["error"].to_pylist()
     failures = Failures(failed, format_failure_summary(Counter(map(str, errors)), len(stored_rows)))
 
+    annotations = Annotations(run, stored_rows.get_first_images(len(stored_rows)), options.plugins)
     in_subset_N = select_subset(run, stored_rows.rows, options.subset, options.plugins)
     stored_rows = stored_rows.select(in_subset_N)
     values = values if in_subset_N.all() else values.filter(in_subset_N)
@@ -134,7 +136,7 @@ def read_row_values(run: RunDir, options: AggregationOptions) -> RowValues:
     }
     orders = [x or key["fingerprint"] for x, key in zip(order_fingerprints, keys, strict=True)]
     names = build_group_names(keys, run.read_stored_settings())
-    cluster_N, unit_C = _assign_clusters(stored_rows, options)
+    cluster_N, unit_C = _assign_clusters(stored_rows, annotations, options)
     scored_rows = ScoredRows(
         stored_rows=stored_rows,
         keys=keys,
@@ -157,6 +159,7 @@ def read_row_values(run: RunDir, options: AggregationOptions) -> RowValues:
         value_N=value_N,
         confidence_N=to_float_array(values["confidence"]),
         cells=options.cells,
+        annotations=annotations,
     )
     return RowValues(scored_rows, columns, facts, failures, scores)
 
@@ -229,7 +232,7 @@ def _number_repeated_keys(images: Iterable[tuple[str, ...]]) -> Iterator[tuple[s
 
 
 def _assign_clusters(
-    stored_rows: StoredRows, options: AggregationOptions
+    stored_rows: StoredRows, annotations: Annotations, options: AggregationOptions
 ) -> tuple[np.ndarray, np.ndarray]:
     """Return a cluster code for each row, and the bootstrap's unit ID for each code.
 
@@ -238,10 +241,13 @@ def _assign_clusters(
     """
     image_N = stored_rows.image_N
     run, rows = stored_rows.run, stored_rows.rows
-    if options.cluster is None:
-        values = read_units(run, rows, options.plugins)
-    else:
+    values = None
+    if options.cluster is not None:
         values = read_attribute(run, rows, options.cluster, "cluster", options.plugins)
+    elif units := annotations.read_units():
+        names, name_N = find_distinct_rows(rows, ["shard", "key"])
+        representatives = [units.get_representative(*name) for name in names]
+        values = [representatives[name] for name in name_N.tolist()]
     images = image_N[stored_rows.first_rows]
     unit_I = np.zeros(images[-1] + 1, np.uint64)
     unit_I[images] = hash_names(_number_repeated_keys(stored_rows.get_image_names(images)))
@@ -251,5 +257,5 @@ def _assign_clusters(
     distinct = [value for value in dict.fromkeys(values) if value is not None]
     code_by_value = {value: code for code, value in enumerate(distinct)}
     code_N = np.array([code_by_value.get(value, -1) for value in values])
-    units = hash_names((options.cluster, value) for value in distinct)
-    return np.where(code_N < 0, len(distinct) + image_N, code_N), np.concatenate([units, unit_I])
+    unit_V = hash_names((options.cluster, value) for value in distinct)
+    return np.where(code_N < 0, len(distinct) + image_N, code_N), np.concatenate([unit_V, unit_I])

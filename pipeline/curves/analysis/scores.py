@@ -21,7 +21,8 @@ from ...core.storage import RunView
 from ...core.storage.parts import find_distinct_rows, to_float_array
 from ...core.storage.provenance import StoredSettings
 from ...data.listings import IMAGE_OPTIONS
-from .annotations import Annotation, ImageName, read_annotations
+from ...data.stored_images import ImageId, ImageRecord
+from .annotations import Annotations
 from .comparison_groups import ScoredRows
 
 ROWS_PER_BATCH = 1 << 17
@@ -44,12 +45,7 @@ class Scores:
     value_N: np.ndarray
     confidence_N: np.ndarray
     cells: Sequence[CellRecord]
-
-    @cached_property
-    def annotations(self) -> dict[ImageName, Annotation]:
-        """What the data set says about these images, and about those of earlier aggregations."""
-        stored_rows = self.scored_rows.stored_rows
-        return read_annotations(stored_rows.run, self._image_names, self.scored_rows.plugins)
+    annotations: Annotations
 
     @cached_property
     def row_columns(self) -> dict[str, Any]:
@@ -93,7 +89,7 @@ class Scores:
         return is_first_N
 
     @cached_property
-    def _image_names(self) -> list[ImageName]:
+    def _image_names(self) -> list[ImageId]:
         stored_rows = self.scored_rows.stored_rows
         return stored_rows.get_first_images(len(stored_rows))
 
@@ -200,7 +196,7 @@ class Scores:
         scored_rows, names_by_model = self.scored_rows, {}
         for model in set(self._models):
             stored = scored_rows.settings[scored_rows.keys[model]["fingerprint"]].stored
-            names = load_class_names(stored, scored_rows.plugins)
+            names = load_class_names(scored_rows.stored_rows.run, stored, scored_rows.plugins)
             counts = Counter(names)  # ImageNet has two classes called "crane".
             names_by_model[model] = [
                 name if counts[name] == 1 else f"{name} ({index})"
@@ -234,8 +230,9 @@ class Scores:
 
     def _describe_images(self) -> dict[str, pa.Array]:
         """Return the objects' share of each row's image, and the attributes of the data set."""
-        annotations = [self.annotations.get(image, Annotation()) for image in self._image_names]
-        records = json.loads(f"[{','.join(x.attributes for x in annotations)}]")
+        stored, unknown = self.annotations.table.records, ImageRecord()
+        annotations = [stored.get(image, unknown) for image in self._image_names]
+        records = json.loads(f"[{','.join(x.attributes or '{}' for x in annotations)}]")
         columns = {"object_share": pa.array([x.object_share for x in annotations], pa.float64())}
         for name in dict.fromkeys(name for record in records for name in record):
             values = _build_typed_column([record.get(name) for record in records])

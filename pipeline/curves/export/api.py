@@ -5,11 +5,15 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, fields
 from importlib.util import find_spec
+from itertools import chain
 
 import numpy as np
 
+from ...analysis.report.image_rows import IMAGE_COLUMNS
 from ...core.components.limits import EXPORT_FORMATS, EXPORT_SIZES
 from ...core.storage import RunDir, Storage, open_rows
+from ...core.storage.parts import find_distinct_rows
+from ...data.run_images import check_images
 from ...errors import UsageError
 from ..rows import CURVES
 from .drawing import REQUIRED_COLUMNS, MapRenderer
@@ -198,6 +202,10 @@ def _open_run(
 ) -> tuple[RowSelection, MapRenderer]:
     """Select the rows of a run that become maps, and create the renderer for them."""
     selection = select_rows(run, only, split_by_metric=what == "overlay")
+    images = run.map_part_tables(
+        IMAGE_COLUMNS, lambda _, x: find_distinct_rows(x, IMAGE_COLUMNS)[0]
+    )
+    check_images(run, chain.from_iterable(images), plugins)
     return selection, MapRenderer(run, what, size, plugins)
 
 

@@ -16,7 +16,6 @@ from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...core.components import build_component
 from ...core.storage import RunDir
 from ...core.storage.provenance import StoredSettings
-from ...core.system.error_messages import end_sentence
 from ...data.decoding.images import read_sample_image
 from ...errors import UsageError
 from ...inference.players import build_blank_view, decode_heatmap, upsample_heatmap
@@ -50,6 +49,7 @@ class MapRenderer:
     """
 
     def __init__(self, run: RunDir, what: str, size: str, plugins: Sequence[str]):
+        self._run = run
         self._settings = run.index_stored_settings()
         self._what = what
         self._uses_original_size = size == "image"
@@ -174,15 +174,12 @@ class MapRenderer:
         if cache_key not in cache.readers:
             with self._lock:
                 if cache_key not in self._readers:
-                    self._readers[cache_key] = RunImageReader(
-                        row["fingerprint"], self._settings, self._plugins
-                    )
+                    self._readers[cache_key] = RunImageReader(self._run, stored, self._plugins)
             shared_reader = self._readers[cache_key]
             if shared_reader.open_error:
                 raise UsageError(
                     "This export needs the run's images, but the dataset cannot be opened: "
-                    f"{end_sentence(shared_reader.open_error)} Make the dataset available at the "
-                    "location that the run used."
+                    f"{shared_reader.open_error}"
                 )
             reader = copy(shared_reader)  # A reader has a current image, so each thread needs one.
             reader.read(row["shard"], row["key"])

@@ -112,6 +112,7 @@ class AggregateConfig:
     tracking: TrackingConfig = field(default_factory=TrackingConfig)
     plugins: list[str] = field(default_factory=list)
     rows: str = setting("current", one_of(*ROW_CHOICES))
+    shards: Any = None
     display_names: dict[str, Any] = field(default_factory=dict)
     join: list[str] = field(default_factory=list)
     lock: LockConfig = field(default_factory=LockConfig)

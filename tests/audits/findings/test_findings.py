@@ -53,6 +53,7 @@ from pixel_quorum.audits.findings.sampling import (
 from pixel_quorum.audits.findings.search import steps
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.core.storage.provenance import StoredSettings
+from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.data import Sample
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.engine import Engine
@@ -393,7 +394,7 @@ def test_export_maps_regions_to_the_coordinates_of_the_original_image(
         data = {"_target_": "pixel_quorum.data.shards.Shards", "shards": f"{tmp_path}/photos.tar"}
     entry = make_provenance("f", dataset=data | {"name": "toy"})
     entry["preprocessing"] = PREPROCESSING | {"input_size": [3, SIZE, SIZE]}
-    reader = RunImageReader("f", {"f": StoredSettings.parse(entry)}, ())
+    reader = RunImageReader(RunDir(str(tmp_path), CURVES), StoredSettings.parse(entry), ())
     ((index, _),) = reader.data.select_samples()
     member = {"shard": index.shard, "key": index.keys[0].as_py()}
     (result,) = attach_images(select_findings(mark), census, NO_ROWS)

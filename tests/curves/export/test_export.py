@@ -302,7 +302,7 @@ def test_overlay_blends_the_image_with_a_smoothed_heatmap(run, dataset):
     result = export(run.out, "overlay", "png", only=["moxi"])
     assert (result.maps, result.failed) == (5, 1)
     stored = StoredSettings.parse(make_provenance("m", "moxi", dataset=dataset))
-    reader = RunImageReader("m", {"m": stored}, ())
+    reader = RunImageReader(run, stored, ())
     reader.read("s.tar", "b/1")
     with Image.open(f"{result.to}/moxi/s/b/1.png") as image:
         assert image.mode == "RGB"
@@ -393,8 +393,8 @@ def test_missing_image_is_reported_and_other_maps_are_written(tmp_path, dataset)
     result = export(run.out, "overlay", "png")
     assert result.maps == 2
     assert result.problems[0] == (
-        "s.tar, gone: The shard s.tar no longer contains the image gone. Restore the dataset that "
-        "the run used."
+        "s.tar, gone: The shard s.tar no longer contains the image gone. If the images have moved, "
+        "add shards=<path>."
     )
     with pytest.raises(
         RunError, match=r"2 heatmaps could not be drawn, .* error was: s\.tar, gone"

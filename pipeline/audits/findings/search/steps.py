@@ -174,7 +174,7 @@ class Search:
         self._all_shuffled = shuffle_images(self.images, dataset)
         run, plugins = self.runner.run, self.runner.settings.get("plugins", ())
         self.reader = RunImageReader(
-            self.manifest["evidence"], run.index_stored_settings(), plugins
+            run, run.index_stored_settings()[self.manifest["evidence"]], plugins
         )
         total = resolve_budget(
             self.options.budget,
