@@ -27,6 +27,7 @@ class Gallery:
     """
 
     def __init__(self, run: RunDir, names: Mapping[str, GroupName], plugins: Sequence[str]):
+        self._run = run
         self._names = names
         self._plugins = plugins
         self._stored_settings = run.index_stored_settings()
@@ -58,6 +59,7 @@ class Gallery:
             try:
                 reader.read(first_row["shard"], first_row["key"])
             except (ValueError, OSError) as error:
+                reader.warn_of_unreadable(first_row["key"], error)
                 errors.append(f"{IMAGE_ERROR_PREFIX}{error}")
                 continue
             items: list[Mapping[str, Any]] = []
@@ -85,8 +87,7 @@ class Gallery:
         reader_settings = [stored.dataset, stored.preprocessing, stored.model]
         cache_key = json.dumps(reader_settings, sort_keys=True)
         if cache_key not in self._readers:
-            reader = RunImageReader(row["fingerprint"], self._stored_settings, self._plugins)
-            self._readers[cache_key] = reader
+            self._readers[cache_key] = RunImageReader(self._run, stored, self._plugins)
         return self._readers[cache_key]
 
     def add_display_columns(self, row: GalleryRow) -> GalleryRow:

@@ -1,21 +1,22 @@
-"""Load the images of a finished run again, using only the provenance in its result files."""
+"""Load the images of a finished run again, using only what its directory stores."""
 
 import hashlib
 import json
 import logging
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Any
 
 import numpy as np
-import pyarrow.compute as pc
 
 from ...core.components import build_component
+from ...core.storage import RunDir
 from ...core.storage.provenance import StoredSettings
 from ...data import SampleRef
 from ...data.classes.class_matching import load_imagenet_spellings
-from ...data.shard_index import ShardIndex
+from ...data.run_images import MOVED_ADVICE, RunImages
+from ...data.shards import Shards
 from ...errors import UsageError
 from ...inference.players import View
 from ...inference.players.model_input import read_model_input
@@ -38,8 +39,8 @@ class RunImageReader:
     The reader holds one current image, which `read` replaces.
 
     Args:
-        fingerprint: The fingerprint of a row whose dataset and preprocessing are used.
-        stored_settings: The metadata of the run's result files by fingerprint.
+        run: The run directory.
+        stored: The metadata of the rows whose dataset and preprocessing are used.
         plugins: Other packages whose classes the metadata may name.
 
     Attributes:
@@ -50,38 +51,34 @@ class RunImageReader:
         encoded_regions: The regions that were registered for the current image, by name.
     """
 
-    def __init__(
-        self,
-        fingerprint: str,
-        stored_settings: Mapping[str, StoredSettings],
-        plugins: Sequence[str],
-    ):
-        self._stored_settings = stored_settings
+    def __init__(self, run: RunDir, stored: StoredSettings, plugins: Sequence[str]):
+        self._run = run
         self._plugins = plugins
         self._components: dict[str, Any] = {}
-        self._shards: dict[str, ShardIndex] = {}
         self._has_warned = False
         self._current: tuple[str, ...] = ()
         self._regions: dict[Any, np.ndarray] = {}
         self._region_names: dict[int, tuple[np.ndarray, str]] = {}
-        self.open_error: str | None = None
-        stored = stored_settings[fingerprint]
         self.preprocessing = dict(stored.preprocessing)
         self.transform = ImagePreprocessor(self.preprocessing)
-        self.class_names = load_class_names(stored, plugins)
-        try:
-            self.data = build_component(stored.dataset, "dataset", plugins)
-            self._shards = {index.shard: index for index, _ in self.data.select_samples()}
-        except (UsageError, OSError) as error:
-            self.open_error = str(error)
+        self.images = RunImages(run, stored.dataset, plugins)
+        self.open_error = self.images.error
+        self.class_names = load_class_names(run, stored, plugins, self.images)
+
+    @property
+    def data(self) -> Shards:
+        """The dataset where it is now."""
+        return self.images.data
+
+    @cached_property
+    def _stored_settings(self) -> dict[str, StoredSettings]:
+        return self._run.index_stored_settings()
 
     def find_sample(self, shard: str, key: str) -> SampleRef | None:
         """Look up where a sample is stored, or return None if the dataset lacks it."""
-        index = self._shards.get(shard)
-        if index is None:
-            return None
-        position = pc.index(index.keys, key).as_py()
-        return index.get_ref(position) if position >= 0 else None
+        with suppress(UsageError, OSError):
+            return self.images.find_sample(shard, key)
+        return None
 
     def read(self, shard: str, key: str, members: Sequence[str] = ()) -> None:
         """Read and preprocess an image, and make it the current image.
@@ -99,8 +96,7 @@ class RunImageReader:
         ref = self.find_sample(shard, key)
         if ref is None:
             raise ValueError(
-                f"The shard {shard} no longer contains the image {key}. Restore the dataset that "
-                "the run used."
+                f"The shard {shard} no longer contains the image {key}. {MOVED_ADVICE}"
             )
         sample = self.data.read(ref, members)
         self.view = View(read_model_input(sample, self.transform), self.preprocessing, sample)
@@ -114,13 +110,17 @@ class RunImageReader:
         try:
             self.read(shard, key)
         except (ValueError, OSError) as error:
-            if not self._has_warned:
-                logger.warning(
-                    "Example images that cannot be read are left out, such as %s: %s", key, error
-                )
-            self._has_warned = True
+            self.warn_of_unreadable(key, error)
             return False
         return True
+
+    def warn_of_unreadable(self, key: str, error: Exception) -> None:
+        """Say that a picture is missing from a page. Only the first call is logged."""
+        if not self._has_warned:
+            logger.warning(
+                "Example images that cannot be read are left out, such as %s: %s", key, error
+            )
+        self._has_warned = True
 
     def compute_regions(self, row: GalleryRow) -> np.ndarray:
         """Divide the current image into the players that a row used.
@@ -188,19 +188,26 @@ class RunImageReader:
         return self._components[cache_key]
 
 
-def load_class_names(stored: StoredSettings, plugins: Sequence[str]) -> list[str]:
+def load_class_names(
+    run: RunDir, stored: StoredSettings, plugins: Sequence[str], images: RunImages | None = None
+) -> list[str]:
     """Return the stored class names, else those of the dataset or the model, else none."""
     if stored.class_names == "imagenet":
         return [spellings[0] for spellings in load_imagenet_spellings()]
     if stored.class_names:
         return list(stored.class_names)
-    sources = [("dataset", stored.dataset, "names"), ("model", stored.model, "class_names")]
+
+    def read_dataset_names() -> Sequence[str] | None:
+        return (images or RunImages(run, stored.dataset, plugins)).data.names()
+
+    def read_model_names() -> Sequence[str] | None:
+        return getattr(build_component(stored.model, "model", plugins), "class_names", list)()
+
+    sources = [(stored.dataset, read_dataset_names), (stored.model, read_model_names)]
     # Boxes and regions have the model's classes, not the dataset's.
-    for name, settings, method in reversed(sources) if stored.answer else sources:
+    for settings, read_names in reversed(sources) if stored.answer else sources:
         with suppress(UsageError, OSError):  # The files may no longer be available.
-            if settings and (
-                names := getattr(build_component(settings, name, plugins), method, list)()
-            ):
+            if settings and (names := read_names()):
                 return list(names)
     return []
 

@@ -18,14 +18,15 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...core.components import build_component
 from ...core.storage import RunDir, parts
 from ...core.system.counts import format_count
 from ...data import SampleRef
-from ...data.identities import read_identities
 from ...data.members import read_sample_members
+from ...data.run_images import locate_run_images
+from ...data.stored_images import ImageTable
 from ...errors import UsageError
-from .units import ImageName, Units, group_images, iter_image_names
+from .groups import IMAGE_COLUMNS
+from .units import ImageName, iter_image_names
 
 READER_THREADS = 16
 MAX_LISTED_VALUES = 5
@@ -82,23 +83,6 @@ def read_attribute(
     return rows[name].to_pylist()
 
 
-def read_units(run: RunDir, rows: pa.Table, plugins: Sequence[str]) -> list[ImageName] | None:
-    """Name the unit of each row, or return None if the run knows no copies and no subjects."""
-    stored = Units.load(run)
-    subjects = stored.subjects or [
-        group
-        for settings in _list_dataset_settings(run, rows)
-        if settings.get("identity")
-        for group in group_images(
-            read_identities(build_component(settings, "dataset", plugins)).values
-        )
-    ]
-    if not (stored.copies or subjects):
-        return None
-    units = Units(stored.copies, subjects)
-    return _map_rows(rows, ["shard", "key"], units.get_representative)
-
-
 def _map_rows(rows: pa.Table, columns: Sequence[str], function: Callable[..., Any]) -> list[Any]:
     """Apply a function to each row's values in some columns, but only once for equal values."""
     distinct, index_N = parts.find_distinct_rows(rows, columns)
@@ -126,13 +110,17 @@ def _read_json_attribute(
     A row gets None if its sample is not found or lacks the field. Unreadable JSON of a successful
     row raises `UsageError`, because the image would drop out of its subset or group.
     """
-    values_by_sample: dict[tuple[str, str], Any] = {}
+    values_by_image: dict[tuple[str, ...], Any] = {}
     errors: dict[ImageName, str] = {}
     read_field = partial(_read_json_field, field=field, errors=errors)
-    for dataset_settings in _list_dataset_settings(run, rows):
-        refs = build_component(dataset_settings, "dataset", plugins).index()
+    images, _ = parts.find_distinct_rows(rows, IMAGE_COLUMNS)
+    for found, selections in locate_run_images(run, images, plugins, ImageTable.load(run)):
+        if found.error:
+            raise UsageError(f"{setting}=json.{field}: {found.error}")
+        refs = [ref for index, positions in selections for ref in index.iter_refs(positions)]
         with ThreadPoolExecutor(READER_THREADS) as pool:
-            values_by_sample.update(pool.map(read_field, refs))
+            for name, value in pool.map(read_field, refs):
+                values_by_image[found.data.name, *name] = value
     used = (
         rows.filter(parts.mark_value(rows["status"], "ok"))
         if "status" in rows.schema.names
@@ -144,23 +132,13 @@ def _read_json_attribute(
             f"read, such as {errors[unread[0]]}. Repair these files, or use a column or "
             "key:<separator> instead."
         )
-    values = _map_rows(rows, ["shard", "key"], lambda *sample: values_by_sample.get(sample))
+    values = _map_rows(rows, IMAGE_COLUMNS, lambda *image: values_by_image.get(image))
     if all(value is None for value in values):
         raise UsageError(
             f"{setting}=json.{field}: No sample has that field. Use a top-level field of the "
             "samples' JSON files, or a column such as label if the dataset has no JSON files."
         )
     return values
-
-
-def _list_dataset_settings(run: RunDir, rows: pa.Table) -> list[Any]:
-    """Return the distinct dataset settings with which the rows were computed."""
-    stored_settings = run.index_stored_settings()
-    distinct = {}
-    for fingerprint in pc.unique(rows["fingerprint"]).to_pylist():
-        if (stored := stored_settings.get(fingerprint)) and stored.dataset:
-            distinct[json.dumps(stored.dataset, sort_keys=True)] = stored.dataset
-    return list(distinct.values())
 
 
 def _read_json_field(
