@@ -8,6 +8,8 @@ from ...core.storage.gaps import describe_gaps, find_unfinished
 from ...core.storage.requests import save_requests
 from ...core.storage.writer import recover_staging
 from ...core.system.counts import join_words
+from ...data.earlier_samples import save_earlier_samples
+from ...data.stored_images import join_images
 from ...errors import RunError
 from ...runtime.run.errors import translate_write_errors
 from ...runtime.run.reuse.lock import Lock
@@ -110,6 +112,8 @@ def join_runs(
 
         # Whatever describes the new rows is written before them, so that any step may be the last.
         with translate_write_errors(out):
+            save_earlier_samples(run, [source.run for source in directories])
+            join_images(run, [source.run for source in directories])
             save_requests(run, requests)
             scope.save_as_last(run, is_join=True)
             copying.remove_rows(index, removed_N)

@@ -31,6 +31,7 @@ from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.files import DISK_ERRNOS
 from ...core.system.pipe_permission import allow_pipes
 from ...core.system.terminal import guard_output
+from ...data.moving import use_command_places
 from ...errors import MultilineUsageError, RunError, UsageError
 from ..run.settings import WORKER_ENVIRONMENT
 from ..sweep import Combination, Sweep
@@ -222,15 +223,18 @@ class Command:
             prepare_machine(iterate_valid_settings(sweep))
             valid_cells = iterate_valid_settings(sweep)
             sweeps_out = any(axis.option.lstrip("+") == "out" for axis in sweep.axes)
-            for settings in valid_cells if sweeps_out else islice(valid_cells, 1):
+            cells = list(valid_cells if sweeps_out else islice(valid_cells, 1))
+            for settings in cells:
                 check_output_files(self.name, settings, is_sweep=True)
-            sys.exit(self._run_sweep(separate_swept_datasets(self.name, sweep, overrides)))
+            with use_command_places(cells):
+                sys.exit(self._run_sweep(separate_swept_datasets(self.name, sweep, overrides)))
         check_hydra_settings(config, overrides, is_sweep=False)
         settings = resolve_settings(config, self.schema)
         settings.pop("sweep", None)
         prepare_machine([settings])
         check_output_files(self.name, settings)
-        self.job(separate_from_stored_datasets(self.name, settings, overrides))
+        with use_command_places([settings]):
+            self.job(separate_from_stored_datasets(self.name, settings, overrides))
 
     def _run_sweep(self, sweep: Sweep) -> int:
         """Run all cells of a sweep and return the exit status.

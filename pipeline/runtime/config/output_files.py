@@ -18,7 +18,8 @@ _RECORDS = (
     "config.yaml",
     "{command,dataset}.txt",
     "{progress,finished,reported,shards,suspects,decision}.json",
-    "scope/{last,report,selections,outdated-*,requests-*,stamps-*}.json",
+    "annotations.parquet",
+    "scope/{earlier-samples,last,report,selections,outdated-*,requests-*,stamps-*}.json",
     "code/{trials,versions-*}.json",
 )
 _REPORT = ("report/index.html", "report/images/[0-9]*.js")

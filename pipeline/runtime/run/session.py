@@ -12,8 +12,10 @@ from ...core.components.options import Settings, read_options
 from ...core.storage import RowScope, RunDir
 from ...core.system.garbage import freeze_existing_objects
 from ...data import build_dataset
+from ...data.earlier_samples import save_earlier_samples
 from ...data.rings import stamp_split
 from ...data.shards import Shards
+from ...data.stored_images import record_images
 from ...studies.base import registry
 from .driver_model import DriverModel
 from .errors import translate_write_errors
@@ -214,7 +216,9 @@ class RunSession(ExitStack):
             and data
             and (rows := self._open_finished_rows(directory, cached, settings, data))
         ):
-            return self._record(Run(options, directory, name, study, rows), data)
+            run = self._record(Run(options, directory, name, study, rows), data)
+            _record_images(run, data)
+            return run
 
         if options.uses_embedded_ray and (cached or not has_parts or code.needs_worker()):
             self._give_ray_head_start(settings)
@@ -241,6 +245,7 @@ class RunSession(ExitStack):
         work = run.inspector.work if run.inspector else None
         if run.inspector:
             run.rows.drop_invalid(run.inspector)
+            _record_images(run, run.inspector.work.data)
         worklist = Worklist.from_balance(run.request, run.rows.subtract(work), work)
         if not worklist.images:
             n_rows = worklist.n_requested_rows
@@ -344,6 +349,10 @@ class RunSession(ExitStack):
         with self.stop.interrupt_preparation():
             self._locked = self._directory_stack.enter_context(locked)
         self._locked_out = options.out
+        with translate_write_errors(options.out):
+            save_earlier_samples(directory)
+        with translate_write_errors(options.out):
+            save_earlier_samples(directory)
         self._directory_stack.enter_context(self._display.count_afresh())
 
     def compute_total_outcome(self) -> Outcome:
@@ -559,6 +568,13 @@ class RunSession(ExitStack):
         if outcome.failure is None:
             save_cached_request(run.directory, run.cache_key, request)
         return outcome
+
+
+def _record_images(run: Run, data: Shards) -> None:
+    """Put a run's images into the directory's table, once the stored rows agree with them."""
+    if run.study.record_scope:
+        with translate_write_errors(run.directory.out):
+            record_images(run.directory, data, run.request.images)
 
 
 def _log(message: str) -> None:
