@@ -276,7 +276,8 @@ def _decode(member: object) -> str | None:
 def _read_records(rows: pa.Table) -> dict[ImageId, ImageRecord]:
     values = zip(*(column.to_numpy().tolist() for column in rows.columns[:-1]), strict=True)
     shares = rows["object_share"].to_pylist()
-    return {x[:3]: ImageRecord(*x[3:], share) for x, share in zip(values, shares, strict=True)}
+    pairs = zip(values, shares, strict=True)
+    return {x[:3]: ImageRecord._make((*x[3:], share)) for x, share in pairs}
 
 
 def _locate_table(run: Storage) -> str:

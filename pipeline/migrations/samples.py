@@ -90,8 +90,9 @@ def _draw_by_position(label_n: np.ndarray, limit: int, per_class: int, seed: int
         n_seen: Counter[int] = Counter()
         is_kept_n = np.zeros(len(label_n), bool)
         for number in np.random.default_rng(seed).permutation(len(label_n)):
-            n_seen[label_n[number]] += 1
-            is_kept_n[number] = label_n[number] >= 0 and n_seen[label_n[number]] <= per_class
+            label = int(label_n[number])
+            n_seen[label] += 1
+            is_kept_n[number] = label >= 0 and n_seen[label] <= per_class
         drawn = drawn[is_kept_n]
     if limit:
         drawn = drawn[sorted(random.Random(seed).sample(range(len(drawn)), min(limit, len(drawn))))]
