@@ -1,5 +1,7 @@
 """Convert the results of `banzhaf_pairs` to the format of the package shapiq."""
 
+from __future__ import annotations  # `inspect.signature` would evaluate the name from shapiq.
+
 from collections.abc import Mapping
 from itertools import combinations
 from typing import TYPE_CHECKING, Any, Literal

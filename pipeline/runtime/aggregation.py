@@ -21,7 +21,7 @@ from .config.job_schemas import AggregateConfig
 from .report_choice import format_arguments, record_choice
 from .run.reuse.stamps import ShardStamps
 from .sweep import CellRecord, comparison, load_cell_records
-from .sweep.cell_records import select_cell_scope
+from .sweep.cell_scope import select_cell_scope
 from .sweep.comparison import CellScores
 
 SHARED_SETTINGS = ("out", "tracking", "plugins", "display_names")

@@ -45,7 +45,7 @@ def workspace(tmp_path_factory):
             *(f"model.weights={directory}/v1.safetensors", "model.label=v1"),
             *("+model.preprocessing.input_size=[3,64,64]", "dataset.name=toy"),
             *(f"dataset.shards={shards}", "players.grid=2", "tracking=disabled"),
-            *("methods=[saliency,random_0]", f"out={directory}/v1"),
+            *("methods=[saliency,random_0]", "metrics=[regions]", f"out={directory}/v1"),
         ]
     )
     work = build(settings)

@@ -19,7 +19,7 @@ from ...core.cell_record import CellRecord
 from ...data.listings import IMAGE_OPTIONS
 from ...inference.game import OBJECTIVES
 from ...runtime.sweep.cell_names import name_cells
-from ...runtime.sweep.cell_records import select_cell_scope
+from ...runtime.sweep.cell_scope import select_cell_scope
 from ...runtime.sweep.definition import get_group_name
 from .comparison_groups import GROUP_HEADINGS, ComparisonGroup, ScoredRows, build_comparison_groups
 from .comparisons import compare_all_pairs, list_beaten

@@ -1,14 +1,11 @@
 """Read and write `<out>/sweep.json`, which links the cells of all sweeps to their rows."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
-import yaml
-
 from ...core.cell_record import CellRecord
-from ...core.storage import RowScope, RunDir, RunView
 from ...core.system.retry import call_with_retries
 from ...errors import UsageError
 
@@ -41,14 +38,3 @@ def load_cell_records(storage: Storage) -> list[CellRecord]:
             f"{path} is damaged. Remove it and run the sweep again. The cause is "
             f"{type(error).__name__}: {error}."
         ) from None
-
-
-def select_cell_scope(run: RunDir, options: Mapping[str, str]) -> RowScope:
-    """Return the requests of the last command that have these values of `dataset`'s settings."""
-
-    def has_values(dataset: Mapping[str, Any]) -> bool:
-        values = ((dataset.get(x.removeprefix("dataset.")), text) for x, text in options.items())
-        return all(str(value) == text or value == yaml.safe_load(text) for value, text in values)
-
-    entries = run.scope.entries if isinstance(run, RunView) else ()
-    return RowScope(tuple(entry for entry in entries if has_values(entry.settings.dataset)))
