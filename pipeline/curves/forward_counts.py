@@ -48,7 +48,7 @@ def count_forwards(
     )
     forwards[Passes(SHARED, Zero())] += 1
     computes_prior = first.prior is not None and not any(row_id in known for row_id in requested)
-    if computes_prior:  # Otherwise a stored row supplies the players.
+    if first.prior is not None and computes_prior:  # Otherwise a stored row supplies the players.
         forwards[Passes(SHARED, Zero())] += first.prior.most_forwards(1)
 
     explained, repeated = set(), set()

@@ -98,7 +98,7 @@ def _report_early_end(settings: Settings) -> Iterator[list[RowScope]]:
     try:
         yield scopes
     except RunError:
-        if scopes and scopes[0].open(settings["out"], CURVES).has_rows():
+        if scopes and scopes[0].open(str(settings["out"]), CURVES).has_rows():
             write_report(settings, PARTIAL_REPORT_PREFIX, scopes[0])
         raise
 

@@ -143,7 +143,7 @@ def _write_shard(shard: ShardPlan, out: Storage) -> dict[str, Any]:
     record.
     """
     content = build_tar(shard)
-    reader = RangeReader(len(content), None, lambda start, end: content[start:end], len(content))
+    reader = RangeReader(len(content), "", lambda start, end: content[start:end], len(content))
     samples, metadata = scan_index_content(shard.name, reader)
     if samples.num_rows != len(shard.samples):  # The keys are unique, so no sample may vanish.
         raise RunError(

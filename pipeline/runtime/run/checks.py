@@ -28,7 +28,7 @@ def build_checked_request(
 ) -> Request:
     """Test a work's settings, choose its images, and test its files and its assumptions."""
     _try_settings(work, settings, sites)
-    images = _select_images(work, settings["dataset"])
+    images = _select_images(work, read_options(RunOptions, settings).dataset)
     model.check_files(work)
     statement = ""
     if work.kind.study == registry.MAIN_STUDY:

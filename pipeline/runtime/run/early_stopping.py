@@ -60,7 +60,7 @@ class EarlyStopping:
     def __init__(self, run: RunDir, request: Request, stop: StopSignal):
         self.run = run
         self.stop = stop
-        until = request.settings["until"]
+        until = read_options(RunOptions, request.settings).until or {}
         self.seed = read_options(UntilOptions, until).seed
         question = read_options(DecisionQuestion, until)
         results, self.metric = choose_tested_results(request)

@@ -370,7 +370,8 @@ class RunSession(ExitStack):
         work = registry.build_work(study.name, settings, model=self.model.load(settings))
         if (level := work.data.class_level) is not None:
             # The recorded settings must give the same labels to commands that load no model.
-            settings = {**settings, "dataset": {**settings["dataset"], "class_level": level}}
+            dataset = read_options(RunOptions, settings).dataset
+            settings = {**settings, "dataset": {**dataset, "class_level": level}}
         sites = self._open_sites(study, settings, work)
         return work, build_checked_request(work, settings, sites, self.model), sites
 

@@ -4,7 +4,7 @@ This module does not import PyTorch, so a stored request can be read without the
 """
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Any
@@ -47,7 +47,7 @@ class Result:
     draws: tuple[str, ...] = ()
     uses_gradients: bool = False
     own_settings: Settings = field(default_factory=dict, hash=False)
-    provenance: Settings = field(default_factory=dict, hash=False)
+    provenance: Mapping[str, Any] = field(default_factory=dict, hash=False)
     version: RowVersion | None = field(default=None, hash=False)
 
     def select_settings(self, settings: Settings) -> Settings:

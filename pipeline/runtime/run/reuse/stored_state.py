@@ -113,7 +113,7 @@ class StateReader:
         verified = {
             (fingerprint, shard): readings[key]
             for fingerprint, shard, *_ in state.groups
-            if (key := (shard, stamps.get_row_stamp(fingerprint, shard))) in readings
+            if (key := (shard, stamps.get_row_stamp(fingerprint, shard) or "")) in readings
         }
         records_inputs = "content" in self.run.kind.schema.names
         return replace(
