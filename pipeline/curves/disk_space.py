@@ -35,8 +35,8 @@ def guess_row_bytes(n_players: int) -> int:
 def _encode_arrays(row: Row) -> bytes:
     pieces = []
     for value in row.values():
-        if isinstance(value, bytes):
-            pieces.append(value)
+        if isinstance(value, str | bytes):
+            pieces.append(value.encode() if isinstance(value, str) else value)
         elif isinstance(value, list | np.ndarray | Tensor):
             array = np.asarray(value)
             pieces.append((array.astype(np.float32) if array.dtype == float else array).tobytes())

@@ -107,9 +107,9 @@ def test_report_shows_box_region_and_escaped_words(run):
 
 
 def test_class_names_come_from_the_model_of_each_answer(run, monkeypatch):
-    def build_named_model(settings, allowed):
+    def build_named_model(settings, name="", allowed=()):
         if settings.get("name") not in ("box", "mask"):
-            return build_component(settings, allowed=allowed)
+            return build_component(settings, name, allowed)
         return SimpleNamespace(class_names=lambda: [f"{settings['name']}-{i}" for i in range(9)])
 
     monkeypatch.setattr(image_reader, "build_component", build_named_model)

@@ -24,10 +24,9 @@ def test_the_estimate_counts_a_repeated_heatmap_once_as_parquet_does(has_one_hea
         heat_hw = heat_nhw[0 if has_one_heatmap else index]
         attribution = Attribution(order=list(range(49)), evaluations=1, heat_hw=heat_hw)
         curves = torch.rand(2, 50, generator=generator).tolist()
-        images.append([(attribution, {"probability": curve}) for curve in curves])
-    rows = [encode_attribution(x) | columns for image in images for x, columns in image]
-    n_bytes = len(parts.serialize_table(parts.build_table(rows, {}, SCHEMA)))
-    assert estimate_stored_bytes(images[:4]) / 4 == pytest.approx(n_bytes / len(images), rel=0.25)
-    n_added = len(parts.serialize_table(parts.build_table(add_metric(rows), {}, SCHEMA))) - n_bytes
-    estimate = estimate_stored_bytes(images[:4], has_stored_orders=True)
-    assert estimate / 4 == pytest.approx(n_added / len(images), rel=0.5)
+        images.append([encode_attribution(attribution) | {"probability": x} for x in curves])
+    for rows_by_image in (images, list(map(add_metric, images))):
+        rows = [row for own in rows_by_image for row in own]
+        n_bytes = len(parts.serialize_table(parts.build_table(rows, {}, SCHEMA)))
+        estimate = estimate_stored_bytes(rows_by_image[:4])
+        assert estimate == pytest.approx(n_bytes / len(images), rel=0.25)

@@ -1,6 +1,7 @@
 """The dry run rejects settings that would fail on every image, before the first image is read."""
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from PIL import Image
@@ -33,8 +34,9 @@ def shards(tmp_path_factory) -> str:
 
 
 @pytest.fixture
-def work(tiny_model, shards) -> CurvesWork:
-    return assemble_work(
+def make_work(tiny_model, shards):
+    return partial(
+        assemble_work,
         data=Shards(name="x", shards=shards),
         model=tiny_model,
         players=PatchGrid(grid=4),
@@ -42,9 +44,12 @@ def work(tiny_model, shards) -> CurvesWork:
         curve_masking=Zero(),
         metric=Regions(),
         methods=METHODS,
-        names={},
-        fingerprints={},
     )
+
+
+@pytest.fixture
+def work(make_work) -> CurvesWork:
+    return make_work()
 
 
 class BrokenComponent:
@@ -80,9 +85,9 @@ def test_valid_settings_pass_the_dry_run(work):
         ({"target": 10}, "target=10: The model has classes 0 to 9"),
     ],
 )
-def test_dry_run_names_the_failing_setting_in_one_line(change, message, work):
+def test_dry_run_names_the_failing_setting_in_one_line(change, message, make_work):
     with pytest.raises(UsageError, match=f"^{message}") as caught:
-        replace(work, **change).check_settings()
+        make_work(**change).check_settings()
     assert "\n" not in str(caught.value)
 
 

@@ -1,7 +1,9 @@
 """A request is recorded before its rows, and every command reads what it lacks from that record."""
 
 import csv
+import signal
 from collections import Counter
+from concurrent.futures import Future
 from pathlib import Path
 
 import numpy as np
@@ -17,8 +19,11 @@ from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.data import build_dataset
 from pixel_quorum.errors import RunError
 from pixel_quorum.jobs import run as run_command
+from pixel_quorum.runtime.run import session
 from pixel_quorum.runtime.run.driver import Driver
+from pixel_quorum.runtime.run.driver_model import DriverModel
 from pixel_quorum.runtime.run.stopping import StopSignal
+from pixel_quorum.runtime.run.workers.worker_cache import WorkerCache
 from pixel_quorum.runtime.verification import verify_run
 from tests.support import pets
 from tests.support.commands import run_job_inline
@@ -129,3 +134,14 @@ def test_the_images_of_a_table_are_mixed_but_share_reads_of_their_row_groups():
     group_n = np.array([position // 250 for _, position in worklist.images])
     assert np.count_nonzero(np.diff(group_n)) < 100  # A plain shuffle changes the group 750 times.
     assert np.bincount(group_n[:300], minlength=4).min() > 40
+
+
+def test_ctrl_c_during_the_start_of_ray_ends_the_run_before_the_model_is_loaded(monkeypatch):
+    def start(*_):
+        signal.raise_signal(signal.SIGINT)
+        return Future()
+
+    monkeypatch.setattr(WorkerCache, "start", start)
+    monkeypatch.setattr(session, "RAY_HEAD_START_S", 600)
+    monkeypatch.setattr(DriverModel, "load", lambda *_: pytest.fail("The model was loaded."))
+    assert run_job_inline("run", "pets", *SETTINGS, "cluster.actors=1") == 1
