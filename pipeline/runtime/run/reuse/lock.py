@@ -127,11 +127,6 @@ class Lock:
                 "command again to compute the rest."
             )
 
-    def describe_holder(self) -> str:
-        """Name the living or dead process that has not released the lock, if any. It only reads."""
-        generation, holder = call_with_retries(self._read_highest_generation)
-        return _describe_holder(holder) if generation and not holder.get("released") else ""
-
     def _acquire(self) -> int:
         """Wait until this process has created the highest generation, and return its number.
 
