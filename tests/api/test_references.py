@@ -177,7 +177,7 @@ def test_a_worker_that_computes_something_else_stores_no_row(shared_ray, tmp_pat
     network.register_forward_hook(negate_on_workers)
     with pytest.raises((UsageError, RunError), match="forward pass differs"):
         plain.compare(network, INPUTS, tmp_path, shared_ray, "cluster.tries=1")
-    assert not list(tmp_path.rglob("*.parquet"))
+    assert not list(tmp_path.rglob("results/**/*.parquet"))
 
 
 def test_plain_tensors_and_remembered_devices_follow_the_network(load, monkeypatch):

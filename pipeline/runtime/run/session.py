@@ -351,8 +351,6 @@ class RunSession(ExitStack):
         self._locked_out = options.out
         with translate_write_errors(options.out):
             save_earlier_samples(directory)
-        with translate_write_errors(options.out):
-            save_earlier_samples(directory)
         self._directory_stack.enter_context(self._display.count_afresh())
 
     def compute_total_outcome(self) -> Outcome:

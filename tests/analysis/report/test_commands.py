@@ -62,7 +62,8 @@ def test_every_setting_of_aggregate_survives_its_command_line():
         "plugins": ["tests", "torch"],
     }
     defaults = asdict(AggregateConfig())
-    assert defaults.keys() - changed.keys() == {"out", "tracking", "display_names", "join", "lock"}
+    change_no_number = {"out", "shards", "tracking", "display_names", "join", "lock"}
+    assert defaults.keys() - changed.keys() == change_no_number
     names = {"moxi": 'Ours, "${best}" (2)'}
     arguments = format_arguments(defaults | changed, names)
     (command,) = list_commands("", "run", arguments, is_last_only=False)
