@@ -21,7 +21,7 @@ from ...data.locations import translate_storage_errors
 from ...data.patterns import NoMatchError, expand_braces, expand_glob, is_glob_pattern
 from ...errors import UsageError
 from ...runtime.config.history import COMMAND_FILE
-from ...runtime.run.reuse.lock import LOCK_DIRECTORY
+from ...runtime.run.reuse.lock import LOCK_DIRECTORY, Lock
 from ...studies.base.description import Describer, ResultDescription, describe_results
 from ...studies.base.differences import compute_identity
 from ...studies.base.registry import load_row_kinds
@@ -56,6 +56,7 @@ class Directory:
         self.location = locate_directory(run)
         # A command may be running. In this order, it never seems finished without all its rows, and
         # the rows of edited code never pass for those of its previous version.
+        self.is_locked = Lock(run, wait_s=0).is_held()
         self.scope = load_last_scope(run, CURVES)
         self.entries = self.scope.entries if self.scope else ()
         self.was_joined_last = was_joined_last(run)

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
+from ...core.storage.gaps import find_unfinished
 from ...core.storage.requests import WHOLE, RequestedResult, add_requests, list_stored_results
 from ...core.storage.selections import Selection
 from .directories import Directory
@@ -25,6 +26,9 @@ def join_requests(index: RowIndex, replaced: Collection[str]) -> list[RequestedR
             for request in _list_requests(source)
             if request.source not in locations
         ]
+        if source.is_locked and not any(find_unfinished(source.run, source.requests)):
+            # Its command has not ended, and may request more, as a sweep does.
+            offered = [replace(x, images=None) if x.state == "open" else x for x in offered]
         if not (offered or source.parts):  # Its command has not yet recorded anything.
             unknown = {"fingerprint": "", "method": "", "variants": (), "selection": Selection()}
             offered = [RequestedResult(**unknown, source=source.location)]

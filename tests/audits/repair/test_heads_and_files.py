@@ -138,7 +138,8 @@ def test_only_the_last_layer_of_a_checkpoint_changes(kind, is_zip, tmp_path, cap
     assert all(old.dtype == new.dtype if torch.is_tensor(old) else old == new for old, new in pairs)
     assert sum(not torch.equal(old, new) for old, new in pairs if torch.is_tensor(old)) == 2
     assert ("copied without a repair" in caplog.text) == kind.startswith("timm")
-    assert ("load_weights" in saved.loading_code) == kind.startswith(("timm", "order"))
+    needs_our_loader = kind.startswith(("timm", "order")) or not is_zip
+    assert ("load_weights" in saved.loading_code) == needs_our_loader
 
 
 def test_a_moving_average_that_equals_the_network_is_repaired_with_it(tmp_path):

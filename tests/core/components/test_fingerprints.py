@@ -72,7 +72,9 @@ def test_description_includes_class_version_and_nested_settings(monkeypatch):
 
 def compute_fingerprints(*overrides: str, **changes) -> tuple[dict, dict]:
     """Return the order fingerprints and the row fingerprints, each by method."""
-    work = build(main_job.main.settings([*BASE_OVERRIDES, *overrides]) | changes)
+    work = build(
+        main_job.main.settings([*BASE_OVERRIDES, "metrics=[regions]", *overrides]) | changes
+    )
     return dict(work.order_fingerprints), dict(work.fingerprints)
 
 

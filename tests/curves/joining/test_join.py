@@ -158,7 +158,7 @@ def test_running_source_gives_a_marked_report_and_an_error(capsys):
     with Lock(Storage("part-1"), wait_s=0), pytest.raises(RunError, match="unfinished"):
         aggregate("out=all", "join=[part-*]", "tracking=offline")
     assert "are new.\nwarning: The results are incomplete" in capsys.readouterr().out
-    assert "part-1 is still being computed" in Path("all/report/index.html").read_text()
+    assert "part-1 has not finished" in Path("all/report/index.html").read_text()
     assert "(incomplete)" in Path("all/tables/results.tex").read_text()
     assert not Path("all/wandb").exists()
     assert join_runs("all", ["part-0"]).is_unfinished
@@ -170,11 +170,10 @@ def test_source_that_lacks_requested_rows_is_unfinished():
     (file,) = Path("part-1/results").iterdir()
     pq.write_table(pq.read_table(file).slice(2), file)
     assert "part-1 lacks 2 of its rows" in join_runs("a", ["part-*"]).gaps[0]
-    Path("part-1/scope/last.json").unlink()
-    assert "part-1 has not finished" in join_runs("b", ["part-*"]).gaps[0]
+    n_rows = len(pq.read_table(file)) + 2
     file.unlink()
-    assert "part-1 has no rows" in join_runs("c", ["part-*"]).gaps[0]
-    with pytest.raises(RunError, match="part-1 has no rows"):
+    assert f"part-1 lacks {n_rows} of its rows" in join_runs("c", ["part-*"]).gaps[0]
+    with pytest.raises(RunError, match="no rows yet in part-1"):
         join_runs("d", ["part-1"])
 
 

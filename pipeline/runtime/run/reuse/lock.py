@@ -127,6 +127,11 @@ class Lock:
                 "command again to compute the rest."
             )
 
+    def is_held(self) -> bool:
+        """Check whether a living or dead process has not released the lock. This only reads."""
+        generation, holder = call_with_retries(self._read_highest_generation)
+        return bool(generation) and not holder.get("released")
+
     def _acquire(self) -> int:
         """Wait until this process has created the highest generation, and return its number.
 
