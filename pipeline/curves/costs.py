@@ -64,20 +64,24 @@ class MethodCost:
 class _RehearsedWork(CurvesWork):
     """Answers all coalitions with random outputs, once the image has been classified."""
 
+    answered: Counter[Masking] = field(default_factory=Counter)
+
     def predict_and_select_target(
         self, image: PreparedImage, row: Row
     ) -> EngineCoroutine[ImageSession]:
         session = yield from super().predict_and_select_target(image, row)
-        session.program_factory = partial(RandomOutputs, rng=np.random.default_rng(0))
+        rng = np.random.default_rng(0)
+        session.program_factory = partial(RandomOutputs, rng=rng, answered=self.answered)
         yield from session.evaluate_full_image(self.masking, session.classes[0])
         return session
 
 
 class _Rehearsal(NamedTuple):
-    """The rows of each finished image, and the work that was really done for all images."""
+    """The rows of each finished image, the real passes, and those that were only counted."""
 
     rows_by_image: list[list[Row]]
     counters: Counters
+    answered: Counter[Masking]
     peak_bytes: int
 
 
@@ -113,6 +117,8 @@ def estimate_costs(
     timings = time_maskings(sample, TIMED_ROWS_PER_IMAGE, (deadline - time.monotonic()) / 4)
     masked_bytes = peak_memory.measure_bytes()
     shared = _rehearse(work, images, SHARED, math.inf)
+    maskings = {work.masking, *(scoring.curve_masking for scoring in work.scorings)}
+    end_points = Counter(dict.fromkeys(maskings, len(questions)))  # Each rehearsal repeats them.
 
     costs = []
     for number, name in enumerate([SHARED, *work.methods]):
@@ -122,16 +128,20 @@ def estimate_costs(
             budget_s = (deadline - time.monotonic()) / (len(work.methods) + 1 - number)
             rehearsal = _rehearse(work, images, name, time.monotonic() + budget_s)
         is_finished = len(rehearsal.rows_by_image) == len(images)
-        spent = (
-            rehearsal.counters - shared.counters if number and is_finished else rehearsal.counters
-        )
-        image_s = _estimate_seconds(forecast, timings, name, spent, len(questions) * is_finished)
+        if not is_finished:
+            n_forwards, image_s = _extrapolate(forecast, timings, name, rehearsal.counters)
+        else:
+            spent = rehearsal.counters - shared.counters if number else shared.counters
+            answered = rehearsal.answered - shared.answered - end_points if number else end_points
+            n_forwards = (spent.forwards + answered.total()) / len(questions)
+            answered_s = sum(n * timings.get(x, timings[Zero()]) for x, n in answered.items())
+            image_s = (max(0.0, spent.seconds) + answered_s) / len(questions)
         n_rows = sum(work.results[key].method == name for key, _ in work.expected_rows)
         image_bytes = n_rows * guess_row_bytes(work.n_players)
         costs.append(
             MethodCost(
                 method=name,
-                forwards=round(n_explained * forecast.divide_forwards(name).total()),
+                forwards=round(n_explained * n_forwards),
                 device_hours=n_explained * image_s / SECONDS_PER_HOUR,
                 bytes=round(
                     len(refs) * (estimate_stored_bytes(rehearsal.rows_by_image) or image_bytes)
@@ -189,34 +199,27 @@ def _choose_questions(
 
 
 def _rehearse(
-    work: CurvesWork, images: Sequence[PreparedImage], method: str, deadline: float
+    work: _RehearsedWork, images: Sequence[PreparedImage], method: str, deadline: float
 ) -> _Rehearsal:
     """Compute the rows of one method until they are finished, or until the deadline."""
     requested = [row for row in work.expected_rows if work.results[row[0]].method == method]
     engine, peak_memory = Engine(work.model), PeakMemory(work.model.device)
     rows_by_image: list[list[Row]] = []
+    work.answered.clear()
     for image in images:
         engine.add(work.compute_rows(image, requested, {}), rows_by_image.append)
     while engine.step() and time.monotonic() < deadline:
         pass
-    return _Rehearsal(rows_by_image, engine.counters, peak_memory.measure_bytes())
+    return _Rehearsal(rows_by_image, engine.counters, +work.answered, peak_memory.measure_bytes())
 
 
-def _estimate_seconds(
-    forecast: CurvesForecast,
-    timings: Mapping[Masking, float],
-    method: str,
-    spent: Counters,
-    n_finished: int,
-) -> float:
-    """Return a method's time for one image. The rehearsed passes count with their own time."""
-    if n_finished:
-        n_real, real_s = spent.forwards / n_finished, spent.seconds / n_finished
-    else:
-        n_real = forecast.divide_forwards(method)[Zero()] if spent.forwards else 0
-        real_s = n_real * spent.seconds / max(1, spent.forwards)
-    other_s = forecast.estimate_seconds(timings, method) - n_real * timings[Zero()]
-    return max(0.0, real_s) + max(0.0, other_s)
+def _extrapolate(
+    forecast: CurvesForecast, timings: Mapping[Masking, float], method: str, spent: Counters
+) -> tuple[int, float]:
+    """Return the passes and the seconds for one image of a method whose rehearsal has not ended."""
+    if spent.forwards:  # Its own passes may be slower than plain ones, as with gradients.
+        timings = {**timings, Zero(): max(timings[Zero()], spent.seconds / spent.forwards)}
+    return forecast.divide_forwards(method).total(), forecast.estimate_seconds(timings, method)
 
 
 def _count_failures(rows_by_image: Sequence[Sequence[Row]]) -> Counter[str]:

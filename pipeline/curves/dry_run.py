@@ -5,9 +5,10 @@ metric then get only a few requests answered. Heatmaps are really computed, but 
 coalitions are random numbers. The user's functions are tried on a real image instead.
 """
 
+from collections import Counter
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
@@ -44,9 +45,11 @@ class RandomOutputs(CoalitionProgram):
     Attributes:
         rng: The generator for all requests. With a new generator per request, the two end points of
             a game would get the same output.
+        answered: Counts the coalitions by their masking.
     """
 
     rng: np.random.Generator
+    answered: Counter[Masking] = field(default_factory=Counter)
 
     # The engine merges the requests of equal programs, which would mix their generators.
     __eq__ = object.__eq__  # type: ignore[assignment]
@@ -61,6 +64,7 @@ class RandomOutputs(CoalitionProgram):
     ) -> BatchReadout:
         """Return random outputs in the layout of a real batch."""
         n_rows = sum(map(len, pieces))
+        self.answered[self.masking] += n_rows
         n_read_classes = max(len(piece.readout.classes) for piece in pieces)
         # Each class has a logit and its log-odds. The last two columns describe the whole output.
         outputs_BR = self.rng.normal(size=(n_rows, 2 * n_read_classes + 2))

@@ -275,4 +275,4 @@ def test_plan_keeps_its_time_limit_and_reports_progress(tiny_model, shard, monke
     assert plans["slow"].device_hours * 3600 > len(refs) * 500 * 0.02
     assert not plans["chance"].is_extrapolated
     assert "Timing slow (1 of 2)" in messages
-    assert "Timing forward passes with the masking zero" in messages
+    assert "Timing forward passes under each masking" in messages

@@ -12,7 +12,9 @@ from pixel_quorum.curves.rows import SCHEMA
 
 def add_metric(rows):
     """Follow each row by one with the same attribution and another curve."""
-    return [x for row in rows for x in (row, row | {"probability": row["probability"][::-1]})]
+    return [
+        x for row in rows for x in (row, row | {"probability": [p * p for p in row["probability"]]})
+    ]
 
 
 @pytest.mark.parametrize("has_one_heatmap", [False, True])
