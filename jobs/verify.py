@@ -2,10 +2,8 @@
 
     pixel-quorum verify out=runs/mine
 
-The expected rows follow from the directory itself. Each result file stores the settings that
-produced it, and config.yaml stores the settings of the latest command. The datasets must still be
-at the paths in these settings. The command reads every byte of every result file. It loads no
-model and writes nothing. It counts these cases:
+The expected rows are those that the directory's runs have requested. The command reads every byte
+of every result file. It loads no model and writes nothing. It counts these cases:
 
 missing     A sample lacks a requested row. Run the evaluation again.
 duplicate   A row is stored several times but counts once. `pixel-quorum compact` removes copies.
@@ -13,8 +11,8 @@ failed      A row has an error instead of a result. Fix the cause and run with r
 foreign     No stored settings request this row or its sample, or a file is not a result file.
 unreadable  A result file is damaged. Remove it and run the evaluation again.
 staged      A file waits to be merged into the results. This is no error. Run the evaluation again.
-stale       A row's image has been removed or has changed. This is no error. Summaries leave it out
-            once a run has seen the change.
+stale       A row's image has been removed or has changed. This is no error. Once you have run the
+            evaluation again, summaries leave it out.
 """
 
 from dataclasses import dataclass, field

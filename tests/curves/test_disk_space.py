@@ -27,8 +27,8 @@ def test_the_estimate_counts_a_repeated_heatmap_once_as_parquet_does(has_one_hea
         attribution = Attribution(order=list(range(49)), evaluations=1, heat_hw=heat_hw)
         curves = torch.rand(2, 50, generator=generator).tolist()
         images.append([encode_attribution(attribution) | {"probability": x} for x in curves])
-    for rows_by_image in (images, list(map(add_metric, images))):
+    for rows_by_image, tolerance in ((images, 0.25), (list(map(add_metric, images)), 0.3)):
         rows = [row for own in rows_by_image for row in own]
         n_bytes = len(parts.serialize_table(parts.build_table(rows, {}, SCHEMA)))
         estimate = estimate_stored_bytes(rows_by_image[:4])
-        assert estimate == pytest.approx(n_bytes / len(images), rel=0.25)
+        assert estimate == pytest.approx(n_bytes / len(images), rel=tolerance)

@@ -142,7 +142,7 @@ def test_every_form_gives_the_same_rows(pets, tmp_path, forked_worker_env, kinds
     # A job that reads the stored settings uses the copy, and does not run the command without it.
     run_job("verify", f"out={out}", env=environment)
     shutil.rmtree(tmp_path / "cache")
-    result = run_job("verify", f"out={out}", env=environment, check=False)
+    result = run_job("aggregate", f"out={out}", "tracking=disabled", env=environment, check=False)
     assert "never run from stored settings" in result.stdout + result.stderr
     assert count.read_text() == "\n"
 

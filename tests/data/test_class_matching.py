@@ -146,14 +146,14 @@ def test_provenance_records_imagenet_names_only_for_published_weights(
     build_named_dataset, model, name, expected
 ):
     data, model = replace(build_named_dataset([]), class_names=None), replace(model, name=name)
-    parts = {"variants": {}, "greedy_grid": 4, "fingerprints": {}}
+    parts = {"variants": {}, "greedy_grid": 4, "fingerprints": {"mine": "f"}}
     work = MasksWork(data=data, model=model, classes=match_classes(data, model), **parts)
     assert build_provenance({}, work)["class_names"] == expected
 
 
 def test_unmatched_classes_are_reported_before_the_first_image(build_named_dataset, model, caplog):
     data = build_named_dataset(["cat", "spoon"])
-    parts = {"variants": {}, "greedy_grid": 4, "fingerprints": {}}
+    parts = {"variants": {}, "greedy_grid": 4, "fingerprints": {"mine": "f"}}
     work = MasksWork(data=data, model=model, classes=match_classes(data, model), **parts)
     refs = list(data.index())
     work.check_labels(refs)

@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import torch
+from PIL import Image
 
 import pixel_quorum
 from pixel_quorum.core.storage import RunDir
@@ -144,4 +145,19 @@ def test_ctrl_c_during_the_start_of_ray_ends_the_run_before_the_model_is_loaded(
     monkeypatch.setattr(WorkerCache, "start", start)
     monkeypatch.setattr(session, "RAY_HEAD_START_S", 600)
     monkeypatch.setattr(DriverModel, "load", lambda *_: pytest.fail("The model was loaded."))
-    assert run_job_inline("run", "pets", *SETTINGS, "cluster.actors=1") == 1
+    with pytest.raises(RunError, match="stopped by Ctrl-C before its work began"):
+        run_job_inline("run", "pets", *SETTINGS, "cluster.actors=1")
+
+
+def test_verify_notices_changed_and_removed_images(capsys):
+    assert run_job_inline("run", "pets", *SETTINGS, "dataset.limit=4", "report=false") == 0
+    rows = pq.read_table("run/results").to_pylist()
+    removed, changed, touched, _ = (
+        next(Path("pets").glob(f"{key}.*")) for key in sorted({row["key"] for row in rows})
+    )
+    removed.unlink()
+    Image.new("RGB", (40, 40), "teal").save(changed)
+    touched.touch()
+    capsys.readouterr()
+    assert run_job_inline("verify", "out=run") == 0
+    assert f"stale       {len(rows) // 2}\n" in capsys.readouterr().out

@@ -16,6 +16,8 @@ from ...core.storage import CommittedIndex, OutdatedRows, RunDir
 from ...core.storage.balance import ShardBalance, list_row_types, subtract_stored_rows
 from ...core.storage.requests import KeysByShard
 from ...core.system.counts import format_count
+from ...data.run_images import locate_run_images
+from ...data.stored_images import ImageTable
 from .expectations import collect_requests
 from .survey import PartSurvey, RowKey, survey_part
 
@@ -93,6 +95,7 @@ def verify_run(run: RunDir, plugins: Sequence[str] = ()) -> RowCheck:
     keys_by_shard = {shard.shard: shard.keys for shard in balance.shards}
     earlier_keys = [x.images for x in recorded if x.images and x.state == "superseded"]
     _check_unknown_samples(check, run, readable_parts, keys_by_shard, earlier_keys, method_names)
+    _check_sources(check, run, balance.shards, plugins)
     _check_surveys(check, surveys, method_names)
     _check_other_files(check, run)
     return check
@@ -164,6 +167,32 @@ def _check_unknown_samples(
         else:
             subject = "samples that are" if shard in keys_by_shard else "a shard that is"
             check.foreign.add(n_rows, f"{shard}: {rows} of {subject} not in the dataset")
+
+
+def _check_sources(
+    check: RowCheck, run: RunDir, shards: Sequence[ShardBalance], plugins: Sequence[str]
+) -> None:
+    """Add to `check` the rows of images that have changed or left their dataset since the run."""
+    table = ImageTable.load(run)
+    if not table.origins:
+        return
+    n_rows = {
+        (shard, key): count
+        for shard, keys, _, stored in shards
+        for key, count in zip(keys.to_pylist(), stored.row_counts_nW.sum(1).tolist(), strict=True)
+    }
+    names = zip(*(table.rows[x].to_pylist() for x in ("dataset", "shard", "key")), strict=True)
+    images = [image for image in names if image[1:] in n_rows]
+    stale, unchanged = set(), set()
+    for found, selections in locate_run_images(run, images, plugins, table):
+        if found.error is None:
+            stale |= {(shard, key) for dataset, shard, key in images if dataset == found.data.name}
+        for index, positions in selections:
+            keys = set(index.keys.take(positions).to_pylist())
+            keys.difference_update(found.find_changed(run, [(index, positions)]))
+            unchanged |= {(index.shard, key) for key in keys}
+    for shard, key in sorted(stale - unchanged):
+        check.stale.add(n_rows[shard, key], f"{shard} {key} has changed or gone since the run")
 
 
 def _check_surveys(
