@@ -92,7 +92,9 @@ def test_show_names_the_imputed_curves_as_the_table_does(monkeypatch):
 
 
 def build_segmenter():
-    return nn.Conv2d(3, 3, 1)
+    network = nn.Conv2d(3, 3, 1)
+    nn.init.constant_(network.bias[1], 3)  # Whatever the weights, not all is background.
+    return network
 
 
 def build_network(channels=3, outputs=2):

@@ -21,7 +21,8 @@ def old_run(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     paper.create_project(4)
     paper.run(*COMMAND)
-    Path("run/scope/last.json").unlink()
+    for name in ("last.json", "requests-results.json"):
+        Path("run/scope", name).unlink()
     for file in read_row_files("run"):
         rows = pq.ParquetFile(file).read().drop_columns(["smoothed", "seconds"])
         provenances = split_footer(json.loads(rows.schema.metadata[b"pixel_quorum"]))

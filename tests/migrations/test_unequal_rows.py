@@ -35,7 +35,9 @@ def project(tmp_path, monkeypatch):
 def earlier_release():
     """Store the metadata, the trials and the column `content` as version 0.5 did."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("pixel_quorum.curves.work.record_corrections", lambda *_: {"player_maps": {}})
+        patch.setattr(
+            "pixel_quorum.curves.scoring.record_corrections", lambda *_: {"player_maps": {}}
+        )
         patch.setattr("pixel_quorum.curves.trial_subjects.pad", lambda values, _: values)
         patch.setattr("pixel_quorum.curves.heatmap_inputs.READER_VERSION", 3)
         patch.setattr(f"{METHODS}.stored_heatmaps.ENLARGED_SUFFIX", ".2")

@@ -145,7 +145,7 @@ def test_labelled_mask_is_explained_and_a_missing_mask_fails_its_row(tmp_path):
     )
     data = ["dataset.name=x", f"dataset.shards={tmp_path}/s.tar", "out=run", "target=label"]
     overrides = ["players=patch7", "players.grid=4", "methods=[moxi_insertion]", "answer=mask"]
-    settings = main_job.main.settings([*data, *overrides])
+    settings = main_job.main.settings([*data, *overrides, "metrics=[regions]"])
     work = build(settings, model=model)
     work.check_settings()
     refs = work.data.index()

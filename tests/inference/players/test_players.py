@@ -581,6 +581,7 @@ def test_report_shows_players_derived_from_a_heatmap(tmp_path):
         [
             *("dataset.name=heat", f"dataset.shards={shard}", f"out={out}", *MODEL),
             *("players=saliency_groups", "players.size=25", "methods=[gradcam]"),
+            "metrics=[regions]",
         ]
     )
     work = build(settings)
