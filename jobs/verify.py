@@ -33,6 +33,7 @@ class VerifyConfig:
     """The settings of `pixel-quorum verify`. `conf/verify.yaml` explains each field."""
 
     out: str = MISSING
+    shards: Any = None
     plugins: list[str] = field(default_factory=list)
 
 
@@ -80,6 +81,8 @@ def format_row_check(check: RowCheck) -> str:
     for name, tally in check.get_tallies().items():
         lines.append(f"  {name:12}{tally.count:,}")
         lines += [f"    {example}" for example in tally.examples]
+    if check.source_error:
+        lines.append(f"warning: The images were not checked for changes. {check.source_error}")
     return "\n".join(lines)
 
 

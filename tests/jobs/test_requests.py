@@ -68,6 +68,7 @@ def test_a_stopped_run_covers_both_classes_and_is_incomplete_until_it_is_repeate
     assert len(keys) < N_IMAGES and min(counts["cat"], counts["dog"]) >= len(keys) / 4
     n_missing = 4 * (N_IMAGES - len(keys))
     assert verify_run(RunDir("run", CURVES)).missing.count == n_missing
+    assert f"Means of {len(keys)} images (incomplete)" in capsys.readouterr().out
     assert "(incomplete)" in Path("run/tables/results.tex").read_text()
     with pytest.warns(UserWarning, match=f"lacks {n_missing} of its rows"):
         pixel_quorum.load_comparison("run")
@@ -160,4 +161,9 @@ def test_verify_notices_changed_and_removed_images(capsys):
     touched.touch()
     capsys.readouterr()
     assert run_job_inline("verify", "out=run") == 0
+    assert f"stale       {len(rows) // 2}\n" in capsys.readouterr().out
+    Path("pets").rename("moved")
+    run_job_inline("verify", "out=run")
+    assert "The images were not checked for changes" in capsys.readouterr().out
+    run_job_inline("verify", "out=run", "shards=moved")
     assert f"stale       {len(rows) // 2}\n" in capsys.readouterr().out

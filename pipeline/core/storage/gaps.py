@@ -91,7 +91,7 @@ def find_unfinished(run: RunDir, requests: Sequence[RequestedResult]) -> Iterato
         elif request.state == "open":
             by_source[request.source].append(request)
     for source, own in by_source.items():
-        advice = " Repeat the command to finish it."
+        advice = " Repeat the run to finish it."
         advice = " Let its command finish, and join it again." if source else advice
         name = source or "the run"
         if missing := subtract_stored_rows(run, own).count_missing():

@@ -25,6 +25,7 @@ class Subject(NamedTuple):
         selections: How the commands have chosen the images.
         caveats: What a reader would not expect of the images. `images` ends with them.
         precision: A phrase such as "in mixed precision", or an empty string if all rows are fp32.
+        is_incomplete: Whether requested rows are missing, which `images` also says.
     """
 
     models: str
@@ -33,6 +34,7 @@ class Subject(NamedTuple):
     selections: UsedSelections = UsedSelections({})
     caveats: Sequence[str] = ()
     precision: str = ""
+    is_incomplete: bool = False
 
     @classmethod
     def from_rows(cls, scored_rows: ScoredRows, included: Container[str], subset: str) -> Self:
@@ -51,7 +53,7 @@ class Subject(NamedTuple):
         all_datasets = {str(key["dataset"]) for key in scored_rows.keys}
         if len(all_datasets) > 1 or not all(map(GENERIC_NAME.fullmatch, all_datasets)):
             images += f" of {join_words([_name_dataset(str(key['dataset'])) for key in keys])}"
-        if list_gaps(scored_rows.stored_rows.run):
+        if is_incomplete := bool(list_gaps(stored_rows.run)):
             images += " (incomplete)"
         attribute, _, value = subset.rpartition(":")
         images += f" whose {attribute} is {value}" if attribute else ""
@@ -67,6 +69,7 @@ class Subject(NamedTuple):
             selections=selections,
             caveats=caveats,
             precision=precision if precisions - {"fp32"} else "",
+            is_incomplete=is_incomplete,
         )
 
     @property

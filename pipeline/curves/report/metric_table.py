@@ -230,6 +230,7 @@ class MetricTable:
         all_cells = [cell for method in self.grid.methods for cell in method.cells]
         is_partial = any(0 < cell.n < self.grid.n_images for cell in cells)
         images = "up to " * is_partial + format_count(self.grid.n_images, "images")
+        images += " (incomplete)" * self.grid.subject.is_incomplete
         level = f"{100 * self.aggregate.confidence:g}%"
         yield f"Means of {images} ± the longer side of their {level} intervals."
         if any(len(cell.fingerprints) > 1 for cell in cells):

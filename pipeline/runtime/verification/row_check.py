@@ -53,6 +53,7 @@ class RowCheck:
         foreign: Rows that no settings request, and files that are not result files.
         staged: Files that are not yet merged into result files. They are not a problem.
         stale: Rows of images that have since been removed or changed. They are not a problem.
+        source_error: Why the images could not be compared with their source, if they could not.
     """
 
     kind: str
@@ -64,6 +65,7 @@ class RowCheck:
     unreadable: Tally = field(default_factory=Tally)
     staged: Tally = field(default_factory=Tally)
     stale: Tally = field(default_factory=Tally)
+    source_error: str = ""
 
     def get_problems(self) -> dict[str, Tally]:
         """Return, by name, the tallies that must all be zero for the run to pass the check."""
@@ -90,6 +92,10 @@ def verify_run(run: RunDir, plugins: Sequence[str] = ()) -> RowCheck:
 
     check = RowCheck(run.kind.folder)
     row_names = [f"{method_names[row_type]} {row_type[1]}" for row_type in balance.row_types]
+    if len(set(row_names)) < len(row_names):  # A method has several metrics or settings.
+        row_names = [
+            f"{name} {x}" for name, (x, _) in zip(row_names, balance.row_types, strict=True)
+        ]
     for shard in balance.shards:
         _check_shard(check, shard, row_names)
     keys_by_shard = {shard.shard: shard.keys for shard in balance.shards}
@@ -185,6 +191,7 @@ def _check_sources(
     images = [image for image in names if image[1:] in n_rows]
     stale, unchanged = set(), set()
     for found, selections in locate_run_images(run, images, plugins, table):
+        check.source_error = check.source_error or found.error or ""
         if found.error is None:
             stale |= {(shard, key) for dataset, shard, key in images if dataset == found.data.name}
         for index, positions in selections:

@@ -113,7 +113,7 @@ def test_rows_of_every_evaluation_are_expected(dataset, tmp_path):
     )
     check = verify_run(run)
     assert check.expected == 12
-    assert check.missing.examples == ["s.tar b moxi insertion"]
+    assert check.missing.examples == ["s.tar b moxi insertion g"]
 
 
 def test_old_files_expect_the_objectives_that_they_contain(dataset, tmp_path):

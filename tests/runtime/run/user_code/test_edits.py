@@ -230,8 +230,8 @@ def test_rows_without_a_record_are_kept_only_if_they_agree():
 
 @pytest.mark.thorough
 def test_a_plugin_that_is_edited_during_its_run_leaves_no_rows(monkeypatch):
-    compute = RunSession._compute_missing_rows
-    monkeypatch.setattr(RunSession, "_compute_missing_rows", lambda *x: edit() or compute(*x))
+    compute = RunSession.compute
+    monkeypatch.setattr(RunSession, "compute", lambda *x: edit() or compute(*x))
     with pytest.raises(RunError, match=r"mine\.py was edited during the run"):
         evaluate(*PLUGIN)
     assert {row["method"] for row in read()} == {"saliency"}
