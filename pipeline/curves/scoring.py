@@ -6,7 +6,7 @@ from typing import ClassVar, NamedTuple
 
 from ..attribution.methods import Method
 from ..attribution.metrics.curve_metric import CurveMetric
-from ..attribution.metrics.direction import get_declared_directions, get_measure_name
+from ..attribution.metrics.direction import get_measure_name
 from ..attribution.metrics.estimated import Estimated
 from ..attribution.metrics.measures import get_own_measures
 from ..attribution.metrics.protocol import MetricTraits
@@ -88,7 +88,6 @@ class Scoring(Explainer):
         return {
             "metric_names": names,
             **record_corrections(self.metric, self.methods),
-            "more_is_better": get_declared_directions(self.metric),
             "measures": {name: vars(x) for name, x in get_own_measures(self.metric).items()},
             "metric_traits": {
                 "has_curve": traits.has_curve,

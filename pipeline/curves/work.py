@@ -26,6 +26,7 @@ from ..attribution.methods import Method
 from ..attribution.methods.base import MethodTraits
 from ..attribution.methods.captum import Captum
 from ..attribution.metrics import Metric
+from ..attribution.metrics.direction import get_declared_directions
 from ..attribution.metrics.masks import MaskReader
 from ..attribution.metrics.protocol import MetricTraits
 from ..core.components.options import Settings
@@ -411,7 +412,8 @@ class CurvesWork(Work):
                     draws=tuple(scoring.draws),
                     uses_gradients=name in gradient_baselines,
                     own_settings=scoring.own_settings,
-                    provenance=descriptions[id(scoring)],
+                    directions=get_declared_directions(scoring.metric),
+                    metadata=descriptions[id(scoring)],
                 )
             )
         return results

@@ -66,9 +66,8 @@ def _load(run: Storage) -> list[EarlierRequest]:
             if name.endswith(".parquet") and not name.startswith("."):
                 rows = parts.read_table(run.fs, run.path(folder, name), ["shard", "key"], {})
                 images, _ = parts.find_distinct_rows(rows, ["shard", "key"])
-                for provenance in parts.get_provenances(rows):
-                    request = _identify(provenance.get("config", {}).get("dataset", {}))
-                    images_by_request.setdefault(request, set()).update(images)
+                for stored in parts.parse_settings(rows):
+                    images_by_request.setdefault(_identify(stored.dataset), set()).update(images)
     # The files of a command lack the images that were reused, and those that it did not reach.
     for dataset, images in iter_last_requests(
         run.read_optional_json(f"{SCOPE_FOLDER}/last.json", dict)

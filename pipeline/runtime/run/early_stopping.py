@@ -64,7 +64,7 @@ class EarlyStopping:
         self.seed = read_options(UntilOptions, until).seed
         question = read_options(DecisionQuestion, until)
         results, self.metric = choose_tested_results(request)
-        directions = {x.fingerprint: x.provenance.get("more_is_better", {}) for x in results}
+        directions = {x.fingerprint: x.directions for x in results}
         self.results = PairedResults(question=question, directions=directions)
         rows = {(x.method, variant): x.fingerprint for x in results for variant in x.variants}
         objective = question.objective

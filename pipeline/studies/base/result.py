@@ -31,7 +31,8 @@ class Result:
         draws: The names under which the rows record the other images that they show.
         uses_gradients: Whether the user's patch of a backward pass would falsify the method.
         own_settings: The settings in which a run of only this metric and masking would differ.
-        provenance: Further entries for the metadata of the rows.
+        directions: Whether more is better, for each measure of which the metric declares that.
+        metadata: Further entries for the metadata of the rows.
         version: The user's code behind the rows, if there is any.
     """
 
@@ -47,7 +48,8 @@ class Result:
     draws: tuple[str, ...] = ()
     uses_gradients: bool = False
     own_settings: Settings = field(default_factory=dict, hash=False)
-    provenance: Mapping[str, Any] = field(default_factory=dict, hash=False)
+    directions: Mapping[str, bool] = field(default_factory=dict, hash=False)
+    metadata: Settings = field(default_factory=dict, hash=False)
     version: RowVersion | None = field(default=None, hash=False)
 
     def select_settings(self, settings: Settings) -> Settings:
@@ -67,5 +69,6 @@ def describe_results(results: list[Result], settings: Settings) -> dict[str, Any
         "config": redact_secrets(json.loads(json.dumps(results[0].select_settings(settings)))),
         "fingerprints": {result.method: result.fingerprint for result in results},
         "wanted": [[result.method, variant] for result in results for variant in result.variants],
-        **results[0].provenance,
+        "more_is_better": results[0].directions,
+        **results[0].metadata,
     }

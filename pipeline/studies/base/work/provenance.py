@@ -35,7 +35,6 @@ def build_provenance(
     versions |= {package: version(package) for package in RECORDED_PACKAGES}
     shared = {
         "schema_version": SCHEMA_VERSION,
-        "more_is_better": {},
         "class_names": describe_class_names(work),
         "n_classes": None if settings.get("answer") else work.model.n_classes,
         "weights_hash": work.model.weights_hash,
