@@ -1,5 +1,6 @@
 """Find out which values a caller's inputs have for black and for the primary colours."""
 
+import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -54,7 +55,8 @@ def measure_palette(transform: Transform, example: Any, inputs: Sequence[Tensor]
         the transform reads none of our images, or that the inputs are not its results.
     """
     for size_hw, form in _list_trial_forms(example):
-        with suppress(UsageError):
+        # A transform may also warn about a form of image that it was not written for.
+        with suppress(UsageError), warnings.catch_warnings(action="ignore"):
             dark_NC, bright_NC = (
                 torch.stack(
                     [_transform_colour(transform, form, size_hw, x, scene) for x in COLOURS]

@@ -4,6 +4,7 @@ Callers pass both: pixels with the normalisation that they still need, and norma
 the transform that made them, which tells us what black is.
 """
 
+import warnings
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -95,7 +96,7 @@ def are_unit_pixels(tensors: Sequence[Tensor]) -> bool:
 
 def try_transform(transform: Transform, image: Any) -> Tensor | None:
     """Return the input that a transform makes of an image, or None if it cannot make any."""
-    with suppress(UsageError):
+    with suppress(UsageError), warnings.catch_warnings(action="ignore"):
         return apply_transform(transform, image)
     return None
 
@@ -109,7 +110,8 @@ def _measure_normalisations(transform: Transform, like_CHW: Tensor) -> list[Data
         lambda level: torch.full_like(like_CHW, level),
     ):
         try:
-            normalisations.append(fit_normalisation(transform, make_image))
+            with warnings.catch_warnings(action="ignore"):  # It may not be meant for this form.
+                normalisations.append(fit_normalisation(transform, make_image))
         except UsageError:
             normalisations.append(None)
     if normalisations[-1] and min(normalisations[-1]["std"]) < 1 / MAX_NORMALISED_RANGE:

@@ -91,6 +91,7 @@ def test_a_run_that_dies_before_its_first_row_has_recorded_its_request(monkeypat
     assert check.expected == check.missing.count == 7 * 4
 
 
+@pytest.mark.thorough
 def test_a_stop_just_after_the_preview_counts_the_images_of_the_preview(monkeypatch):
     monkeypatch.setattr(main_job, "PREVIEW_THRESHOLD_S", 0.0)
     stop_when(monkeypatch, Path("run/report/index.html").exists)
@@ -99,6 +100,7 @@ def test_a_stop_just_after_the_preview_counts_the_images_of_the_preview(monkeypa
     assert len(list_keys()) == 8
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("axis", [("dataset.limit=5,20",), ("dataset.limit=9", "dataset.seed=1,2")])
 def test_each_cell_of_a_sweep_over_images_has_the_mean_of_its_own_images(axis):
     assert run_job_inline("run", "-m", "pets", *SETTINGS, *axis) == 0
