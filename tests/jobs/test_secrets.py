@@ -189,11 +189,11 @@ def test_password_of_the_run_directory_is_not_written_into_it():
 def test_report_hides_a_command_that_an_earlier_release_has_recorded():
     secrets = make_secrets(len(IN_COMMANDS), seed=6)
     command = build_pipe("val.tar", secrets)
-    Path("config.yaml").write_text(yaml.safe_dump({"dataset": {"shards": command}, "out": "kept"}))
+    Path("config.yaml").write_text(yaml.safe_dump({"dataset": {"shards": command}, "out": "host"}))
     Path("dataset.txt").write_text(f"{command} was streamed.\nkept")
     Path("command.txt").write_text(f"2025 {shlex.join(['pixel-quorum', 'run', command])}\n")
     shown = repr(collect_provenance(Storage("."), []))
-    assert shown.count("kept") == 2 and not any(secret in shown for secret in secrets)
+    assert "kept" in shown and not any(secret in shown for secret in (*secrets, "host"))
 
 
 @pytest.mark.thorough

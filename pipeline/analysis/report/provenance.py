@@ -1,7 +1,6 @@
 """Collect how a run's rows were produced: commands, settings, versions, weights and shards."""
 
 import json
-import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -14,12 +13,14 @@ from .commands import list_commands, list_stored_inputs
 
 FILE_TITLES = {
     "dataset.txt": "How the data was read",
-    "config.yaml": "Settings of the latest command",
     "shards.json": "Shards",
     "shards-audit.json": "Shards of the audit",
     "shards-masks.json": "Shards of the masks",
 }
-"""The files of a run directory that the report shows, and their titles."""
+"""The only files of a run directory that the report may show, and their titles.
+
+`config.yaml` is not among them, because it also names the user's cluster and accounts.
+"""
 COMMAND_LOG = "command.txt"
 MAX_FILE_CHARACTERS = 20_000
 
@@ -48,15 +49,13 @@ def collect_provenance(
     return {
         "commands": commands,
         "stored_inputs": list_stored_inputs(commands, directory.out),
-        "files": [(name, title, _redact_entries(text)) for name, title, text in files if text],
+        "files": [
+            (name, title, "\n".join(redact_secrets(text.splitlines())))
+            for name, title, text in files
+            if text
+        ],
         "configurations": list(map(_describe_configuration, stored_settings)),
     }
-
-
-def _redact_entries(text: str) -> str:
-    """Hide the secrets that an earlier release has recorded. YAML folds a long command."""
-    folded = re.compile(r"(?m)^( *)(\S.*pipe:.*(?:\n\1 +\S.*)*)|^.*$")
-    return folded.sub(lambda match: redact_secrets(match[0]), text)
 
 
 def _describe_configuration(stored: StoredSettings) -> dict[str, Any]:
