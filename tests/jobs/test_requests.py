@@ -53,6 +53,7 @@ def list_keys():
     return set(pq.read_table("run/results")["key"].to_pylist())
 
 
+@pytest.mark.thorough
 def test_a_stopped_run_covers_both_classes_and_is_incomplete_until_it_is_repeated(
     monkeypatch, capsys
 ):
