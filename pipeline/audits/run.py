@@ -193,7 +193,7 @@ class _Audit:
         with _track_evidence(settings, self._verdict) as log_outcome:
             run = session.open_run(settings)
             self.scopes["audit"] = run.request.scope
-            worklist = session.find_missing(run)
+            worklist = session.reconcile_rows(run)
             reporting.announce_evidence(worklist)
             outcome = session.compute(run, worklist, preview).raise_early_end()
             if outcome.computed_images:

@@ -77,5 +77,5 @@ def count_forwards(
 
 
 def _get_method_masking(method: Method, masking: Masking) -> Masking:
-    """A heatmap method runs the plain model, which costs as much as the cheapest masking."""
+    """Return the masking whose cost a method's passes have. Heatmap methods mask nothing."""
     return Zero() if isinstance(method, HeatMap) else masking

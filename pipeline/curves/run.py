@@ -80,7 +80,7 @@ def compute_and_report(settings: Settings) -> None:
         run = session.open_run(evaluation)
         started.append(run.request.scope)
         # Stored rows are reused unless their image or their code has changed.
-        worklist = session.find_missing(run)
+        worklist = session.reconcile_rows(run)
         seconds = announce_worklist(worklist, is_local=run.options.cluster["address"] is None)
         preview = partial(
             write_report, settings, PARTIAL_REPORT_PREFIX, run.request.scope, is_preview=True

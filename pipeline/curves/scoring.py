@@ -68,7 +68,7 @@ class Scoring(Explainer):
         return f"metrics.{self.metric_list.name}"
 
     def name_rows(self, method_name: str) -> str:
-        """Return the method's name, after that of the metric unless the run has the default."""
+        """Name a method's rows for messages. Only the default metric is left out of the name."""
         is_default = self.metric_list.names == [DEFAULT_METRIC]
         return join_row_name("" if is_default else self.metric_list.name, method_name)
 
@@ -101,7 +101,7 @@ class Scoring(Explainer):
 
 
 class ScoredMethod(NamedTuple):
-    """The name of a result's method, and the scoring of its orders."""
+    """An attribution method's name, with the metric and the masking that evaluate it."""
 
     method: str
     scoring: Scoring

@@ -381,7 +381,7 @@ class CurvesWork(Work):
 
     @cached_property
     def metrics(self) -> dict[str, Metric]:
-        """The metrics that apply to any method, by their names."""
+        """The run's metrics by their names, except those that can score none of its methods."""
         return {scoring.metric_list.name: scoring.metric for scoring in self.scorings}
 
     @cached_property

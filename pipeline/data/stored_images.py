@@ -90,7 +90,7 @@ SCHEMA = pa.schema(
 
 
 class Origin(NamedTuple):
-    """A dataset as a run has found it.
+    """The location and the state of a dataset at the time of a run.
 
     Attributes:
         reading: The result of `identify_reading`.

@@ -41,14 +41,14 @@ def upgrade_join_record(record: Mapping[str, Any], study: str) -> dict[str, Any]
     return {"requests": requests, "images": images}
 
 
-def guess_state(untils: Iterable[Mapping[str, Any]], decision: Mapping[str, Any]) -> Any:
-    """Return the state of the last command. Only the stored rows can show that it has finished."""
+def guess_request_state(untils: Iterable[Mapping[str, Any]], decision: Mapping[str, Any]) -> Any:
+    """Return `decided` if early stopping has ended the last run, and otherwise `open`."""
     stops_early = any(until.get("method") for until in untils)
     return "decided" if stops_early and decision.get("verdict") else "open"
 
 
-def was_killed(study: str, scope_files: Collection[str]) -> bool:
-    """Judge a directory without a last command. A run removed that record when it began."""
+def has_killed_run(study: str, scope_files: Collection[str]) -> bool:
+    """Check whether a run has begun and never ended, in a directory without `scope/last.json`."""
     return study == "curves" and any(name.endswith("-results.json") for name in scope_files)
 
 

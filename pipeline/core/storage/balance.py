@@ -29,12 +29,12 @@ class ShardBalance(NamedTuple):
 
     @property
     def missing_nW(self) -> np.ndarray:
-        """Whether each row is requested and not stored. A failed row is stored."""
+        """A mask of the rows that are still to be computed. Failed rows do not count as missing."""
         return self.requested_nW & (self.stored.row_counts_nW == 0)
 
 
 class Balance(NamedTuple):
-    """The result of `subtract_stored_rows`."""
+    """The requested rows of each shard, and which of them are stored, missing or duplicated."""
 
     row_types: Sequence[RowType]
     shards: Sequence[ShardBalance]

@@ -53,7 +53,7 @@ def lacks_rows(run: RunDir, fingerprints: Collection[str] = ()) -> bool:
 
 
 def reopen_last_requests(run: RunDir) -> list[RequestedResult]:
-    """Load the requests, and leave it to the rows to show whether the last command has finished."""
+    """Load the requests, with those of the last command marked open so their rows are counted."""
     last = {x.slot for x in list_requested(load_last_scope(run, run.kind) or RowScope())}
     return [
         replace(x, state="open") if x.state == "finished" and x.images and x.slot in last else x
@@ -125,7 +125,7 @@ def _check_slices(requests: Sequence[RequestedResult]) -> Iterator[Gap]:
 
 
 def _are_shifted(requests: Sequence[RequestedResult]) -> bool:
-    """Check whether slices share images. They have divided different lists, and so miss others.
+    """Check whether slices overlap, which means that the dataset changed between their runs.
 
     That does no harm if all slices of a later division are there, and share none.
     """
@@ -142,7 +142,7 @@ def _are_shifted(requests: Sequence[RequestedResult]) -> bool:
 
 
 def list_missing_slices(parts: Collection[str], within: str = WHOLE) -> list[str]:
-    """Return the first missing slices of the division that lacks fewest. 0/2 holds 0/4 and 2/4."""
+    """List the first slices that `parts` lack to cover `within`. 0/2 covers 0/4 and 2/4."""
     slices = set(map(_parse_slice, parts))
     sizes = sorted({n for _, n in slices}, reverse=True)
     first, step = _parse_slice(within)

@@ -51,12 +51,12 @@ class RequestedResult:
 
     @property
     def subject(self) -> tuple[str, Selection]:
-        """What the slices of one command have in common. The fingerprint covers the dataset."""
+        """A key that is equal for all slices of the same result and selection of images."""
         return self.fingerprint, replace(self.selection, name="")
 
     @property
     def slot(self) -> tuple[str, Selection, str]:
-        """What a repetition of the same command has in common with this request."""
+        """A key that also includes the slice, so that a repeated run replaces its request."""
         return *self.subject, self.part
 
 
@@ -151,10 +151,10 @@ def _recover_requests(run: RunDir) -> list[RequestedResult]:
     requests = _decode(earlier.upgrade_join_record(joined, run.kind.stored_name))
     if (scope := load_last_scope(run, run.kind)) is not None:
         decision = run.read_optional_json(earlier.DECISION_FILE, dict)
-        state = earlier.guess_state([x.settings.until for x in scope.entries], decision)
+        state = earlier.guess_request_state([x.settings.until for x in scope.entries], decision)
         last = [] if was_joined_last(run) else list_requested(scope)
         return add_requests(requests, [replace(result, state=state) for result in last])
-    if earlier.was_killed(run.kind.stored_name, run.list_names(SCOPE_FOLDER)):
+    if earlier.has_killed_run(run.kind.stored_name, run.list_names(SCOPE_FOLDER)):
         by_part = run.map_part_paths(run.read_part_settings)
         for stored in keep_distinct_settings(stored for own in by_part for stored in own):
             requests += list_stored_results(stored)

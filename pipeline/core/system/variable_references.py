@@ -78,7 +78,7 @@ def hide_credentials_in_source(source: str) -> str:
     source = hide_variables(source)
     for text, credentials in reversed(find_credentials(list_source_texts(source)).items()):
         end = text.start + len(text.value)
-        source = source[: text.start] + _hold(text.value, credentials) + source[end:]
+        source = source[: text.start] + _replace_credentials(text.value, credentials) + source[end:]
     return source
 
 
@@ -90,7 +90,7 @@ def hide_credentials_in_pickle(content: bytes) -> bytes:
     replacements = {
         text.start: _encode_text(hidden)
         for text, original in zip(texts, originals, strict=True)
-        if (hidden := _hold(text.value, found.get(text, {}))) != original.value
+        if (hidden := _replace_credentials(text.value, found.get(text, {}))) != original.value
     }
     return _replace_texts(content, replacements)
 
@@ -166,8 +166,8 @@ def _build_hider() -> Callable[[str], str]:
     return partial(re.compile("|".join(patterns)).sub, lambda match: references[match[0]])
 
 
-def _hold(text: str, credentials: Mapping[str, str]) -> str:
-    """Move some credentials from a text to new variables, whose hash keeps namesakes apart."""
+def _replace_credentials(text: str, credentials: Mapping[str, str]) -> str:
+    """Replace each credential in a text by a reference to a variable with a unique name."""
     for value in sorted(credentials, key=len, reverse=True):
         name = re.sub(r"\W", "_", f"{credentials[value]}_{hash_text(value)[:4]}").upper()
         HELD_CREDENTIALS[name] = value

@@ -12,7 +12,7 @@ from .slices import explain_missing_slices
 
 
 def join_requests(index: RowIndex, replaced: Collection[str]) -> list[RequestedResult]:
-    """Return what the target has been asked for, without the `replaced` fingerprints of its own."""
+    """Merge the requests of a join's directories. `replaced` names results that are dropped."""
     locations = {directory.location for directory in index.directories}
     requests = [
         request

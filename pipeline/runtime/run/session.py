@@ -193,7 +193,7 @@ class RunSession(ExitStack):
             RunError: If the work cannot continue, or a stop was requested before it began.
         """
         run = self.open_run(settings, name, study)
-        return self.compute(run, self.find_missing(run))
+        return self.compute(run, self.reconcile_rows(run))
 
     def open_run(self, settings: Settings, name: str = "", study: StudyRuns | None = None) -> Run:
         """Choose the images and the results, check them, and record the request under the lock.
@@ -240,7 +240,7 @@ class RunSession(ExitStack):
             run.early_stopping = EarlyStopping(directory, run.request, self.stop)
         return self._record(run, work.data)
 
-    def find_missing(self, run: Run) -> Worklist:
+    def reconcile_rows(self, run: Run) -> Worklist:
         """Drop the stored rows that are no longer valid, and list the images that lack rows."""
         work = run.inspector.work if run.inspector else None
         if run.inspector:

@@ -19,7 +19,7 @@ class LinklessTracker:
         self.close = tracker.close
 
     def numbers(self, values: Mapping[str, Any]) -> None:
-        """Log final values."""
+        """Log a run's final numbers and texts, with any share links hidden."""
         self._tracker.numbers(hide_links(values))
 
     def log_study(self, summary: StudySummary, n_samples: int) -> None:

@@ -65,7 +65,7 @@ class Worklist:
 
     @classmethod
     def from_balance(cls, request: Request, balance: Balance, work: Any) -> Worklist:
-        """List the incomplete images of a request's balance, in the order of the dataset."""
+        """List the images that still lack rows, in the order of the dataset."""
         shards = [
             ShardWork(index, positions, own.missing_nW, own.stored.order_part_nW, own.stored.parts)
             for (index, positions), own in zip(request.images, balance.shards, strict=True)
