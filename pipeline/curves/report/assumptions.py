@@ -85,9 +85,9 @@ def _draw_current_image(reader: RunImageReader, key: str) -> InputPicture:
     return InputPicture(
         key=key,
         photo=encode_rgb_image(np.asarray(photo) / 255),
-        photo_size=f"{decoded.height} x {decoded.width}",
+        photo_size=f"{decoded.width} x {decoded.height} (width x height)",
         input=encode_rgb_image(reader.pixels_HWC),
-        input_size=" x ".join(map(str, reader.pixels_HWC.shape[:2])),
+        input_size=" x ".join(map(str, reader.pixels_HWC.shape[1::-1])),
     )
 
 

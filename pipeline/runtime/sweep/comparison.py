@@ -4,15 +4,9 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
-import numpy as np
-from markupsafe import Markup
-from matplotlib.axes import Axes
-from matplotlib.figure import Figure
-from matplotlib.patches import Rectangle
-
-from ...analysis.report import Section, figures
+from ...analysis.report import Section
 from ...analysis.report.tables import Table, choose_number_format, format_number
 from ...analysis.report.templates import render_template
 from ...studies.base import CellScore
@@ -22,7 +16,6 @@ from .definition import Axis, format_options, get_group_name
 MAX_CHART_VALUES = 12
 """An option with more values than this is not used as an axis of a chart."""
 MAX_PANELS = 24
-PANELS_PER_ROW = 3
 QUESTION_SETTINGS = ("model", "dataset", "target", "answer")
 """These settings change what is explained, so a higher score is no better explanation."""
 
@@ -37,6 +30,20 @@ class CellScores:
 
     options: Mapping[str, str]
     scores: Mapping[str, CellScore]
+
+
+class Heatmap(NamedTuple):
+    """One score over two swept settings.
+
+    Attributes:
+        fields: The text and the shade of each cell, by its values on the y axis and the x axis.
+            The shade runs from 0 for the worst score to 1 for the best.
+    """
+
+    title: str
+    y_axis: Axis
+    x_axis: Axis
+    fields: Mapping[tuple[str, str], tuple[str, float]]
 
 
 def match_scores_to_cells(
@@ -121,7 +128,7 @@ def build_sweep_section(cells: Sequence[CellScores]) -> Section:
         has_best=any(_mark_cells(cells, title) for title in _build_column_headings(cells)),
         # The methods by cells have already shown these values.
         is_repeated=all(x.display_name for cell in cells for x in cell.scores.values()),
-        charts=_draw_charts(cells),
+        heatmaps=build_heatmaps(cells),
     )
     return Section(html=html, models=[], datasets=[])
 
@@ -158,17 +165,17 @@ def _is_superseded(cell: CellScores, cells: Sequence[CellScores]) -> bool:
     )
 
 
-def _draw_charts(cells: Sequence[CellScores]) -> Markup | None:
-    """Draw each score over two options as an SVG, with a panel per combination of the others.
+def build_heatmaps(cells: Sequence[CellScores]) -> list[Heatmap]:
+    """Lay out each score over two options, once for each combination of the others.
 
-    The result is None unless at least two options have from 2 to `MAX_CHART_VALUES` values. Only
-    the first `MAX_PANELS` panels are drawn.
+    There are none unless at least two options have from 2 to `MAX_CHART_VALUES` values, and at
+    most `MAX_PANELS`.
     """
     axes = [Axis(option=name, values=_list_values(cells, name)) for name in _list_options(cells)]
     axes = [axis for axis in axes if 1 < len(axis.values) <= MAX_CHART_VALUES]
     axes.sort(key=lambda axis: axis.option == "methods")  # Methods get separate panels if possible.
     if len(axes) < 2:
-        return None
+        return []
     y_axis, x_axis, *panel_axes = axes
     panel_options = {axis.option for axis in panel_axes}
     headings = _name_columns(cells)
@@ -178,50 +185,30 @@ def _draw_charts(cells: Sequence[CellScores]) -> Markup | None:
             fixed = {name: value for name, value in cell.options.items() if name in panel_options}
             for title in filter(headings.get, cell.scores):
                 cells_by_panel.setdefault((title, format_options(fixed)), []).append(cell)
-    contents = list(cells_by_panel.items())[:MAX_PANELS]
-
-    n_columns = min(PANELS_PER_ROW, len(contents))
-    n_rows = math.ceil(len(contents) / n_columns)
-    size = (figures.FIGURE_WIDTH_INCHES, n_rows * (1.2 + 0.45 * len(y_axis.values)))
-    figure = Figure(figsize=size, layout="constrained")
-    panels = figure.subplots(n_rows, n_columns, squeeze=False).ravel()
-    for panel, ((title, subtitle), panel_cells) in zip(panels, contents, strict=False):
-        _draw_panel(panel, panel_cells, title, y_axis, x_axis)
-        panel.set_title(f"{figures.escape_math(headings[title])}\n{subtitle}".strip(), fontsize=9)
-    for panel in panels[len(contents) :]:
-        panel.set_axis_off()
-    return figures.render_svg(figure, "sweep", "Scores over two swept settings")
+    heatmaps = []
+    for (title, subtitle), own in list(cells_by_panel.items())[:MAX_PANELS]:
+        fields = {
+            (own[index].options[y_axis.option], own[index].options[x_axis.option]): field
+            for index, field in _shade_scores(own, title).items()
+        }
+        heatmaps.append(Heatmap(f"{headings[title]} {subtitle}".strip(), y_axis, x_axis, fields))
+    return heatmaps
 
 
-def _draw_panel(
-    panel: Axes, cells: Sequence[CellScores], title: str, y_axis: Axis, x_axis: Axis
-) -> None:
-    """Draw the score `title` as a coloured grid over two options, and frame the marked cells."""
-    coordinates = [
-        (
-            y_axis.values.index(cell.options[y_axis.option]),
-            x_axis.values.index(cell.options[x_axis.option]),
+def _shade_scores(cells: Sequence[CellScores], title: str) -> dict[int, tuple[str, float]]:
+    """Return the marked text and the shade of each cell that has a score, by its index."""
+    marks = _mark_cells(cells, title)
+    values = {i: x for i, cell in enumerate(cells) if math.isfinite(x := _get_score(cell, title))}
+    worst, best = min(values.values(), default=0), max(values.values(), default=0)
+    if cells[0].scores[title].more_is_better is False:
+        worst, best = best, worst
+    return {
+        index: (
+            f"{value:.3f} {marks.get(index, '')}".rstrip(),
+            (value - worst) / (best - worst or 1),
         )
-        for cell in cells
-    ]
-    score_YX = np.full((len(y_axis.values), len(x_axis.values)), np.nan)
-    for (y, x), cell in zip(coordinates, cells, strict=True):
-        score_YX[y, x] = _get_score(cell, title)
-    image = panel.imshow(score_YX, cmap="viridis", aspect="auto")
-    for (y, x), value in np.ndenumerate(score_YX):
-        if not math.isnan(value):
-            is_light = float(image.norm(value)) > 0.6  # type: ignore[arg-type]
-            colour = "black" if is_light else "white"
-            panel.text(x, y, f"{value:.3f}", ha="center", va="center", color=colour, fontsize=8)
-    for index, mark in _mark_cells(cells, title).items():
-        y, x = coordinates[index]
-        style = {"fill": False, "edgecolor": "#d23105", "linewidth": 2}
-        style["linestyle"] = "solid" if mark == "*" else "dotted"
-        panel.add_patch(Rectangle((x - 0.48, y - 0.48), 0.96, 0.96, **style))
-    panel.set_xticks(range(len(x_axis.values)), x_axis.values, fontsize=8)
-    panel.set_yticks(range(len(y_axis.values)), y_axis.values, fontsize=8)
-    panel.set_xlabel(x_axis.option, fontsize=8)
-    panel.set_ylabel(y_axis.option, fontsize=8)
+        for index, value in values.items()
+    }
 
 
 def _mark_cells(cells: Sequence[CellScores], title: str) -> dict[int, str]:

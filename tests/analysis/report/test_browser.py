@@ -495,8 +495,8 @@ def test_the_cursor_reads_a_curve_between_its_points(tab):
     chart = tab.locator(".curves [data-objective=insertion]")
     box = chart.locator(".u-over").bounding_box()
     chart.locator(".u-over").hover(position={"x": 0.33 * box["width"], "y": 20})
-    assert chart.locator(".cursor").text_content() == "at 0.33"
-    shown = re.findall(r"\d\.\d+", chart.locator(".legend output").first.inner_text())
+    assert chart.locator(".cursor").inner_text().startswith("at 0.33\n")
+    shown = re.findall(r"\d\.\d+", chart.locator(".cursor output").first.inner_text())
     expected = [np.interp(0.33, curve["x"], curve[name]) for name in ("mean", "low", "high")]
     assert list(map(float, shown)) == pytest.approx(expected, abs=0.0006)
 

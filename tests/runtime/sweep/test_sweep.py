@@ -372,9 +372,7 @@ def test_aggregation_writes_the_sweep_table_and_chart(tmp_path, capsys):
     header, *summary_lines = (tmp_path / "summary.csv").read_text().splitlines()
     assert '"sweep.masking","sweep.players.grid"' in header and len(summary_lines) == 4
     page = (tmp_path / "report" / "index.html").read_text()
-    # The browser draws the curves from data, so the sweep's chart is the page's only static SVG.
-    assert page.partition("<h2>Sweep</h2>")[2].count("<svg") == 1
-    assert page.count("<svg") == 1 + page.count('<figure class="drawn">')
+    assert page.partition("<h2>Sweep</h2>")[2].count('<table class="heatmap"') == 1
     assert "Cells of the sweep" in (tmp_path / "tables" / "sweep.txt").read_text()
 
 
@@ -390,8 +388,9 @@ def test_best_cell_is_marked_in_the_table_and_chart():
     cells = comparison.match_scores_to_cells(records, list(scores.values()))
     table = comparison.build_sweep_table(cells)
     assert table.rows[1] == ["3", "4", "0.1000 *", "1"] and table.rows[2][2] == "-"
-    assert comparison._draw_charts(cells).count("#d23105") == 1  # The colour of the frame.
-    assert comparison._draw_charts(cells[:1]) is None
+    (heatmap,) = comparison.build_heatmaps(cells)
+    assert heatmap.fields == {("1", "2"): ("0.300", 0), ("3", "4"): ("0.100 *", 1)}
+    assert comparison.build_heatmaps(cells[:1]) == []
 
 
 def test_superseded_cell_record_is_ignored():

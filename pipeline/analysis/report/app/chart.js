@@ -12,7 +12,7 @@ const SVG_NAMESPACE = "http://www.w3.org/2000/svg";
  * Draw a chart into `host`, replacing its content. The x axis is the fraction of pixels.
  *
  * Each line is {title, style, x, mean, low, high, dot, show}. `low` and `high` bound an optional band,
- * `dot` is the index of an optional highlighted point, and `show: false` hides the line at first.
+ * `dot` is the index of the highlighted step of a line that consists of steps, and `show: false` hides the line at first.
  * Screen readers read `description`. `onToggle(line, show)` is called when the reader switches a line.
  * Returns an object whose `moveDots(indices)` moves the dot of each line.
  */
@@ -22,7 +22,6 @@ export function drawChart(host, { lines, xLabel, yLabel, yRange, description, on
   const { series, bands, seriesIndices } = buildSeries(lines);
   const dotIndices = lines.map((line) => line.dot ?? null);
   const shown = lines.map((line) => line.show ?? true);
-  const readouts = lines.map(() => createElement("output", {}));
 
   const drawDots = (plot) => {
     lines.forEach((line, i) => {
@@ -30,16 +29,22 @@ export function drawChart(host, { lines, xLabel, yLabel, yRange, description, on
       if (dotIndices[i] !== null && !isHidden) drawDot(plot, line, dotIndices[i]);
     });
   };
-  const position = createElement("output", { class: "cursor quiet" });
+  // The values float above the chart, so that showing them moves nothing else.
+  const readout = createElement("div", { class: "cursor" });
   const showValuesAtCursor = (plot) => {
-    const fraction = plot.cursor.left >= 0 ? Number(plot.posToVal(plot.cursor.left, "x").toFixed(2)) : null;
-    position.textContent = fraction === null ? "" : `at ${fraction.toFixed(2)}`;
-    readouts.forEach((readout, i) => (readout.textContent = fraction === null || !shown[i] ? "" : describePoint(lines[i], fraction)));
+    readout.replaceChildren();
+    if (!(plot.cursor.left >= 0)) return;
+    const hasSteps = dotIndices.some((index) => index !== null);
+    const exact = plot.posToVal(plot.cursor.left, "x");
+    const fraction = hasSteps ? exact : Number(exact.toFixed(2));
+    const createRow = (line) => createElement("div", {}, createLineSample(line.style), line.title, createElement("output", {}, describePoint(line, fraction)));
+    readout.append(hasSteps ? "" : `at ${fraction.toFixed(2)}`, ...lines.filter((_, i) => shown[i]).map(createRow));
+    readout.classList.toggle("left", fraction > 0.5);
   };
 
   const legend = createElement("ul", { class: "legend", "aria-label": "lines" });
   const plotArea = createElement("div", { class: "plot", role: "img", "aria-label": description });
-  host.replaceChildren(plotArea, position, legend);
+  host.replaceChildren(plotArea, legend);
   const options = {
     width: Math.max(MIN_WIDTH_PX, host.clientWidth),
     height,
@@ -53,6 +58,7 @@ export function drawChart(host, { lines, xLabel, yLabel, yRange, description, on
   };
   const plot = new uPlot(options, data, plotArea);
   host.plot = plot;
+  plotArea.append(readout);
   const updateSeries = () => {
     const showsBands = shown.filter(Boolean).length <= MAX_BANDS;
     lines.forEach((line, i) => {
@@ -61,7 +67,7 @@ export function drawChart(host, { lines, xLabel, yLabel, yRange, description, on
     });
   };
   updateSeries();
-  legend.append(...lines.map((line, i) => createLegendItem(line, shown[i], readouts[i], (show) => {
+  legend.append(...lines.map((line, i) => createLegendItem(line, shown[i], (show) => {
     shown[i] = show;
     updateSeries();
     onToggle?.(line, show);
@@ -84,8 +90,13 @@ function interpolate(x, y, fraction) {
   return weight * y[index - 1] + (1 - weight) * y[index];
 }
 
-/** Format a line's value at a fraction, with the interval of its band. */
-function describePoint({ x, mean, low, high }, fraction) {
+/** Format a line's value at a fraction, with the interval of its band. Steps have no values between them. */
+function describePoint({ x, mean, low, high, dot }, fraction) {
+  if (!isMissing(dot)) {
+    const distances = Array.from(x, (value) => Math.abs(value - fraction));
+    const step = distances.indexOf(Math.min(...distances));
+    return `${formatNumber(mean[step])} at step ${step}`;
+  }
   const [value, lowValue, highValue] = [mean, low, high].map((y) => y && interpolate(x, y, fraction));
   return formatNumber(value) + (isMissing(lowValue) ? "" : ` [${formatNumber(lowValue)}, ${formatNumber(highValue)}]`);
 }
@@ -142,8 +153,8 @@ function drawDot(plot, line, dotIndex) {
 }
 
 /** Create a legend entry whose button calls `onToggle(show)`. */
-function createLegendItem(line, isShown, readout, onToggle) {
-  const button = createElement("button", { type: "button", "aria-pressed": String(isShown) }, createLineSample(line.style), line.title, readout);
+function createLegendItem(line, isShown, onToggle) {
+  const button = createElement("button", { type: "button", "aria-pressed": String(isShown) }, createLineSample(line.style), line.title);
   button.addEventListener("click", () => {
     const show = button.getAttribute("aria-pressed") !== "true";
     button.setAttribute("aria-pressed", String(show));

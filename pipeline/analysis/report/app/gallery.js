@@ -51,7 +51,7 @@ function selectEntries(query) {
     && (!className || listClasses(entry).includes(className))
     && (!method || entry.titles.includes(method))
     && (!finding || pageData.groups[finding]?.includes(entry.id))
-    && (!key || [entry.id, entry.said, ...listClasses(entry)].some((text) => text.toLowerCase().includes(key.toLowerCase()))));
+    && (!key || [entry.id, entry.said, ...listClasses(entry)].some((text) => text.toLowerCase().includes(key.trim().toLowerCase()))));
   const { method: shownMethod, column } = chooseResult(query);
   if (!order || !column || !isSortable(column)) return entries;
   const sign = order === "worst" ? -column.sign : column.sign;
@@ -78,6 +78,7 @@ export function showImages({ query }) {
     const newQuery = new URLSearchParams(location.hash.split("?")[1] ?? "");
     if (value) newQuery.set(name, value);
     else newQuery.delete(name);
+    if (newQuery.has("metric")) newQuery.set("metric", chooseResult(newQuery).column?.name ?? "");
     replaceHash("images", "", Object.fromEntries(newQuery));
     // The method decides which metrics there are, and the metric whether the images can be sorted.
     if (name === "method" || name === "metric") keepFocus(form, () => form.replaceChildren(...createFilterControls(newQuery, setFilter)));

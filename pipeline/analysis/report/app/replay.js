@@ -93,7 +93,8 @@ function renderReplay(host, view, allItems, state, { columns, setState, saveStat
   const quantities = Object.keys(QUANTITY_NAMES).filter((name) => curves.some(Boolean) && curves.every((curve) => !curve || curve[name]));
   [state.left, state.right] = items.map((item) => item.title);
   // The replay starts at the flip of the left method, unless another step was requested.
-  state.step = Math.min(Number(state.step ?? (curves[0] ? items[0].flip : Math.ceil(lastStep / 4))) || 0, lastStep);
+  const firstStep = Math.round(state.step ?? (curves[0] ? items[0].flip : Math.ceil(lastStep / 4))) || 0;
+  state.step = Math.max(0, Math.min(firstStep, lastStep));
   if (quantities.length && !quantities.includes(state.quantity)) [state.quantity] = quantities;
 
   const createControl = (label, name, options) => createSelect(label, options, state[name], (value) => setState(name, value));

@@ -18,9 +18,15 @@ export function listColumns(method) {
   return pageData.columns.filter((column) => !method || (column.cell === getCell(method) && hasMethod(column)));
 }
 
-/** Return the column with a name. The default is the first exact curve, or else the first exact value. */
+/**
+ * Return the column with a name, or else the column that measures the same in another cell.
+ * The default is the first exact curve, or else the first exact value.
+ */
 export function chooseColumn(columns, name) {
-  return columns.find((column) => column.name === name)
+  const named = pageData.columns.find((column) => column.name === name);
+  return columns.find((column) => column === named)
+    ?? columns.find((column) => column.title === named?.title)
+    ?? columns.find((column) => column.objective === named?.objective)
     ?? columns.find((column) => isSortable(column) && column.objective)
     ?? columns.find(isSortable)
     ?? columns[0];
