@@ -94,7 +94,7 @@ def _log_output(path: Path) -> Iterator[None]:
         raise
     finally:
         write_output(str(path), redact_secrets(log.getvalue()).encode(errors="replace"))
-    lines = log.getvalue().splitlines(keepends=True)
+    lines = dict.fromkeys(log.getvalue().splitlines(keepends=True))
     print("".join(line for line in lines if line.startswith(SHOWN_PREFIXES)), end="", flush=True)
 
 

@@ -8,11 +8,11 @@ from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdo
 from typing import Any, TextIO
 
 from ..core.system.credentials import redact_secrets
+from ..core.system.logged_warnings import PACKAGE, is_warning, print_warnings
 from ..runtime.run.workers.worker_output import WORKER_PREFIX
 
 REPORT_PREFIX = "report: "
 ALWAYS_SHOWN = ("warning:", "labels:", WORKER_PREFIX)
-PACKAGE = "pixel_quorum"
 
 
 class CommandOutput:
@@ -27,14 +27,17 @@ class CommandOutput:
         self.verbose = verbose
         self.report = ""
         self.last_lines = deque[str](maxlen=20)
+        self._warnings: set[str] = set()
 
     def add_line(self, line: str, stream: TextIO) -> None:
         """Take a line with its line break, and write it to the stream if it is to be shown."""
         self.last_lines.append(line)
         if line.startswith(REPORT_PREFIX):
             self.report = line.removeprefix(REPORT_PREFIX).strip()
-        if self.verbose or line.startswith(ALWAYS_SHOWN):
+        if self.verbose or (line.startswith(ALWAYS_SHOWN) and line not in self._warnings):
             print(line, end="", file=stream, flush=True)
+        if line.startswith("warning:"):  # Its repetition belongs to the table, which is hidden.
+            self._warnings.add(line)
 
     @contextmanager
     def filter_own_lines(self) -> Iterator[None]:
@@ -42,7 +45,12 @@ class CommandOutput:
         stdout: Any = _SharedStream(sys.stdout, self)
         stderr: Any = _SharedStream(sys.stderr, self)
         logger, handler = logging.getLogger(PACKAGE), _PrintingHandler()
-        with redirect_stdout(stdout), redirect_stderr(stderr), ExitStack() as undo:
+        with (
+            redirect_stdout(stdout),
+            redirect_stderr(stderr),
+            print_warnings(),
+            ExitStack() as undo,
+        ):
             undo.callback(logger.setLevel, logger.level)
             undo.callback(setattr, logger, "propagate", logger.propagate)
             undo.callback(logger.removeHandler, handler)
@@ -77,16 +85,16 @@ class _SharedStream:
 
 
 class _PrintingHandler(logging.Handler):
-    """Prints each distinct message once, because a command reads its inputs repeatedly."""
+    """Prints each distinct remark and failure once. Warnings have their own channel."""
 
     def __init__(self) -> None:
         super().__init__()
         self._printed: set[str] = set()
 
     def emit(self, record: logging.LogRecord) -> None:
-        if (message := self.format(record)) not in self._printed:
+        if not is_warning(record) and (message := self.format(record)) not in self._printed:
             self._printed.add(message)
-            print("warning: " * (record.levelno >= logging.WARNING) + message)
+            print("warning: " * (record.levelno > logging.WARNING) + message)
 
 
 def _is_called_by_our_code() -> bool:

@@ -3,6 +3,7 @@
 Whatever needs PyTorch is imported late, so that Ray can start meanwhile.
 """
 
+import logging
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import replace
@@ -40,6 +41,8 @@ if TYPE_CHECKING:
 
 MAX_COUNTED_IMAGES = 1000
 """No further shard is indexed before the start, once this many images have been counted."""
+logger = logging.getLogger(__name__)
+
 SETUP_LOGGERS = ("pixel_quorum.models", "pixel_quorum.data.packers.list_labels")
 """Their warnings cast doubt on the predictions or the labels, so the verdict repeats them."""
 FINDINGS_ANNOUNCEMENT = "Looking for error slices and shortcuts ..."
@@ -263,7 +266,7 @@ def _import_table(
     table = import_predictions(settings)
     print(table.reading, flush=True)
     for warning in table.warnings:
-        print(f"warning: {warning}", flush=True)
+        logger.warning("%s", warning)
     settings = {**settings, "model": table.model}
     if table.images is not None:
         requested = select_images(settings, [*table.images, *table.missing])["dataset"]
@@ -301,7 +304,7 @@ def _compute_findings(session: RunSession, steps: AuditSteps, located: Located |
     except UsageError as error:
         if not settings["evidence"]["enabled"]:
             raise
-        print(f"warning: The search for shortcuts is left out. {error}", flush=True)
+        logger.warning("The search for shortcuts is left out. %s", error)
 
 
 def _limit_evidence(

@@ -3,6 +3,7 @@
 `compute_and_report` is the outline. PyTorch is imported late, so that Ray can start meanwhile.
 """
 
+import logging
 from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -10,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from ..core.components.options import Settings
 from ..core.storage import RowScope, RunDir
+from ..core.system.logged_warnings import repeat_warnings
 from ..data import build_dataset
 from ..data.selection_checks import check_selection
 from ..errors import RunError, UnusableMethodError
@@ -33,6 +35,8 @@ from .rows import CURVES
 
 if TYPE_CHECKING:
     from ..studies.base.work import Work
+
+logger = logging.getLogger(__name__)
 
 PREVIEW_THRESHOLD_S = 120.0
 """A preview report is written only if the whole run is expected to take longer than this."""
@@ -159,6 +163,8 @@ def write_report(
             on_table=None if is_preview else lambda first: output.print(f"\n{first}"),
         )
         record.save(format_answer(summaries), summaries)
+    if not is_preview:
+        repeat_warnings()
     aggregation.print_tracking_location(settings)
     print(f"report: {RunDir(settings['out'], CURVES).location('report', 'index.html')}", flush=True)
 
@@ -188,6 +194,6 @@ def retry_without_unusable_method[Result](
         methods = dict(Evaluation.read(settings).methods)
         if error.method not in optional_methods or len(methods) == 1:
             raise
-        print(f"warning: {error.method} is left out. {error}", flush=True)
+        logger.warning("%s is left out. %s", error.method, error)
         del methods[error.method]
         return action({**settings, "methods": methods})

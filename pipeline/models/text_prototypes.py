@@ -91,7 +91,7 @@ def _write_cache_file(path: Path, prototypes: TextPrototypes) -> None:
     try:
         write_atomically(str(path), prepend_checksum(content))
     except OSError as error:
-        logger.warning(
+        logger.error(
             "%s cannot be written, so every process encodes the class prompts again (%s). Set "
             "PIXEL_QUORUM_CACHE to a writable directory with free space.",
             path.parent,

@@ -35,7 +35,7 @@ def check_precision(work: Work) -> dict[str, Fact]:
         return {}
     if not _has_fast_format(work.model):
         log_once(
-            logging.WARNING,
+            logging.INFO,
             "This CPU has no bf16 instructions, so engine.precision=mixed is slower than fp32.",
         )
     if (sample := _sample_passes(work, CHECKED_IMAGES)) is None:

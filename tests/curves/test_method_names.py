@@ -80,6 +80,7 @@ def test_a_pool_of_seeds_has_the_names_of_its_methods(tmp_path):
 
 
 def test_a_chosen_name_is_kept_unless_it_was_chosen_twice(tmp_path, caplog):
+    caplog.set_level("INFO", "pixel_quorum")
     assert name_methods(tmp_path, ["a", "smdl_lima"], a="LiMA") == ["LiMA", "LiMA (smdl_lima)"]
     assert 'shown as "LiMA (smdl_lima)" and "LiMA"' in caplog.text
     assert name_methods(tmp_path, ["a", "b"], a="Ours", b="Ours") == ["Ours (a)", "Ours (b)"]

@@ -117,7 +117,7 @@ class RunImageReader:
     def warn_of_unreadable(self, key: str, error: Exception) -> None:
         """Say that a picture is missing from a page. Only the first call is logged."""
         if not self._has_warned:
-            logger.warning(
+            logger.error(
                 "Example images that cannot be read are left out, such as %s: %s", key, error
             )
         self._has_warned = True

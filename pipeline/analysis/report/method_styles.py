@@ -92,7 +92,7 @@ class MethodStyles:
         known = [_POOL_SUFFIX.sub("", method) for method in colours]
         for method in display_names.keys() - set(known):
             suggestion = suggest_names(method, known)
-            logger.warning("display_names.%s: The run has no such method. %s", method, suggestion)
+            logger.info("display_names.%s: The run has no such method. %s", method, suggestion)
         names = {_POOL_SUFFIX.sub("", row["method"]): row["chosen_name"] for row in stored}
         names |= display_names
         chosen_names = {method: str(name) for method, name in names.items() if name is not None}
@@ -161,7 +161,7 @@ class MethodStyles:
         """Warn of each entry of `display_names` that repeats the name of another method."""
         for twins in _find_twins({x: self._find_wanted_name(x) for x in self.colours}):
             if entry := next((x for x in twins if display_names.get(x) is not None), None):
-                logger.warning(
+                logger.info(
                     "display_names.%s: The methods %s would share a name, so they are shown as %s.",
                     entry,
                     join_words(twins),

@@ -86,7 +86,7 @@ def choose_fill(
     choice.save(run, weights)
     log(describe_fill_choice(choice))
     if not choice.result.holds:
-        log("warning: To skip the long search, press Ctrl-C, and add evidence.enabled=false.")
+        log("To skip the long search, press Ctrl-C, and add evidence.enabled=false.")
     return candidates[best]
 
 

@@ -193,7 +193,7 @@ class RepairResult:
             return cls(**values)._relocate(directory.location().rstrip("/"))
         except (KeyError, TypeError) as error:
             if values:
-                logger.warning(
+                logger.error(
                     "%s is damaged or comes from a newer version (%r), so it is ignored.",
                     directory.location(RESULT_FILE),
                     error,

@@ -115,7 +115,7 @@ class Storage:
                 f"{path} is damaged ({problem}), and the results depend on it. Delete it, and "
                 f"then repeat {rebuilt_by}."
             )
-        logger.warning("%s is damaged (%s), so it is ignored.", path, problem)
+        logger.error("%s is damaged (%s), so it is ignored.", path, problem)
         return empty
 
     @cached_property

@@ -46,6 +46,6 @@ def call_with_retries[Result](
             # The jitter keeps workers that wait for the same store from retrying together.
             delay_s = mean_delay_s * random.uniform(0.5, 1.5)
             message = end_sentence(format_one_line(error))
-            logger.warning("%s: %s Trying again in %.1f s.", type(error).__name__, message, delay_s)
+            logger.error("%s: %s Trying again in %.1f s.", type(error).__name__, message, delay_s)
             time.sleep(delay_s)
     return action()

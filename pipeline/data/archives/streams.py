@@ -148,7 +148,7 @@ class _TimedPipe(io.RawIOBase):
                 silent_s += HTTP_TIMEOUT_S
                 if silent_s >= self._timeout_s:
                     raise StreamFailedError(f"no data arrived for {silent_s:g} s")
-                logger.warning(
+                logger.error(
                     "The command has sent no data for %g s. It is stopped after %g s of silence.",
                     silent_s,
                     self._timeout_s,

@@ -92,7 +92,7 @@ def is_worth_a_copy(model: Model, n_forwards: float) -> bool:
         flops, _ = count_flops(model)
     except Exception as error:  # A model that fails under PyTorch's counter cannot be exported.
         reason = f"the model's operations cannot be counted ({_summarise_error(error)})"
-        logger.warning("%s", _fall_back([reason]).message)
+        logger.error("%s", _fall_back([reason]).message)
         return False
     return flops >= MIN_FLOPS_PER_FORWARD and flops * n_forwards >= MIN_FLOPS_PER_RUN
 

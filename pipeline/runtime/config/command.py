@@ -29,6 +29,7 @@ from ...core.system.containers import explain_unwritable
 from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.files import DISK_ERRNOS
+from ...core.system.logged_warnings import is_warning, print_warnings
 from ...core.system.pipe_permission import allow_pipes
 from ...core.system.terminal import guard_output
 from ...data.moving import use_command_places
@@ -135,7 +136,7 @@ class Command:
         previous_command = history.CURRENT_COMMAND.copy()
         clear_command_caches()
         try:
-            with allow_debugging():
+            with allow_debugging(), print_warnings():
                 self._dispatch(self.translate(list(arguments)), owns_process)
         except SystemExit as end:
             if not isinstance(end.code, int):
@@ -318,9 +319,9 @@ def _configure_logging(config: DictConfig, overrides: Sequence[str]) -> None:
 
 
 def _should_log(seen: set[str], record: logging.LogRecord) -> bool:
-    """Let each warning about a list of images pass once, because a command reads it repeatedly."""
-    if record.levelno != logging.WARNING or not record.name.startswith("pixel_quorum.data.packers"):
-        return True
+    """Leave our warnings to their own channel, and let each remark about a list pass once."""
+    if is_warning(record) or not record.name.startswith("pixel_quorum.data.packers"):
+        return not is_warning(record)
     is_new = record.getMessage() not in seen
     seen.add(record.getMessage())
     return is_new

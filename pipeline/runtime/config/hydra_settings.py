@@ -153,4 +153,4 @@ def _format_value(value: object) -> str:
 @cache_for_command
 def _warn_once(key: str) -> None:
     """Warn of an ignored setting only once, although every cell of a sweep has it."""
-    logger.warning("hydra.%s has no effect. %s", key, ADVICE[key])
+    logger.info("hydra.%s has no effect. %s", key, ADVICE[key])

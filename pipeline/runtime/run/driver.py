@@ -237,7 +237,7 @@ class Driver:
 
     def _begin_grace(self) -> None:
         """Start the grace period, in which actors finish their images in flight and get no more."""
-        logger.warning(
+        logger.info(
             "Stopping because of %s. Waiting up to %g s for the images in flight.",
             self.stop.reason,
             self.limits.grace_s,
@@ -355,7 +355,7 @@ class Driver:
         if gpu_problem and gpu_problem not in self.pool.gpu_problems:
             refuse_unusable_gpu(host, gpu_problem)
             self.pool.gpu_problems.add(gpu_problem)
-            logger.warning(
+            logger.error(
                 "A worker on %s holds a GPU but computes on the CPU. %s To use all CPU cores "
                 "instead, set cluster.gpus_per_actor=0.",
                 host,
@@ -400,7 +400,7 @@ class Driver:
         is_refused = isinstance(error, StorageError) and len(self.pool.members) > 1
         is_input_missing = is_refused or isinstance(error, StorageUnavailableError)
         if is_input_missing:
-            logger.warning("A worker could not read its input: %s", reason)
+            logger.error("A worker could not read its input: %s", reason)
         elif not reports_out_of_memory(reason):
             raise build_fatal_error(error) from None
         self.pool.kill_member(member)
@@ -420,7 +420,7 @@ class Driver:
         if isinstance(error, UsageError) or (is_persistent and not healthy_nodes):
             raise build_fatal_error(error) from None
         reason = end_sentence(describe_worker_error(error))
-        logger.warning("A worker could not commit its rows and is replaced: %s", reason)
+        logger.error("A worker could not commit its rows and is replaced: %s", reason)
         self._handle_death(member, reason, blame_images=False)
 
     def _handle_death(
@@ -472,7 +472,7 @@ class Driver:
         if not n_ready and not (others_may_start and self.pool.members):
             raise build_start_error(reason)
         self._n_abandoned_slots += 1
-        logger.warning(
+        logger.error(
             "More workers cannot start: %s Continuing with %d workers.",
             end_sentence(reason),
             n_ready or len(self.pool.members),
@@ -480,7 +480,7 @@ class Driver:
 
     def _fall_back_to_whole_gpus(self, reason: str) -> None:
         """End the actors that share GPUs. The next tick starts one actor for each GPU."""
-        logger.warning(
+        logger.error(
             "The workers cannot share a GPU: %s Continuing with one worker for each GPU, as with "
             "cluster.gpus_per_actor=1.",
             explain_failed_start(reason),

@@ -153,6 +153,6 @@ class EarlyStopping:
             try:
                 self.update_decision()
             except Exception as error:  # The store may recover, and `finish` tests again anyway.
-                logger.warning("until: The rows could not be read (%s). Trying again later.", error)
+                logger.error("until: The rows could not be read (%s). Trying again later.", error)
             duration_s = time.monotonic() - started_at
             interval_s = max(MIN_CHECK_INTERVAL_S, duration_s / MAX_CHECK_TIME_FRACTION)

@@ -16,4 +16,4 @@ def mark_progress() -> None:
         try:
             Path(path).touch()
         except OSError as error:
-            logger.warning("%s could not be written: %s", path, error)
+            logger.error("%s could not be written: %s", path, error)

@@ -29,7 +29,7 @@ def repair_journal(path: Path) -> None:
     lines = path.read_bytes().splitlines(keepends=True)
     intact_lines = list(takewhile(_is_intact, lines))
     if len(intact_lines) < len(lines) - 1:
-        logger.warning(
+        logger.error(
             "Line %d of %s is damaged, so the search continues from the line before it. The whole "
             "journal is kept as %s.",
             len(intact_lines) + 1,

@@ -113,7 +113,7 @@ class EvaluationTracker:
             return
         if not self._watcher.stop():
             self._has_given_up = True
-            logger.warning("tracking: The tracker does not respond. The run continues without it.")
+            logger.error("tracking: The tracker does not respond. The run continues without it.")
         self._watcher = None
 
     def _try_logging(self, log: Callable[[Tracker], None]) -> None:
@@ -131,7 +131,7 @@ class EvaluationTracker:
             log(self._tracker)
         except Exception as error:
             self._has_given_up = True
-            logger.warning("tracking: Tracking has stopped, but results are unaffected: %s", error)
+            logger.error("tracking: Tracking has stopped, but results are unaffected: %s", error)
 
     def _open_run(self) -> Tracker:
         """Start the tracker's run and record it in the run directory.

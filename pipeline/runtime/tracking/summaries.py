@@ -230,4 +230,4 @@ def _warn_on_error() -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        logger.warning("tracking: Logging failed, but the results are on disk: %s", error)
+        logger.error("tracking: Logging failed, but the results are on disk: %s", error)

@@ -81,7 +81,7 @@ def link_artifacts(run_records: Sequence[RunRecord], project: str, entity: str |
             for name in record.uses:
                 api.run(f"{scope}/{record.id}").use_artifact(api.artifact(f"{scope}/{name}:latest"))
     except Exception as error:
-        logger.warning("The runs were uploaded, but without the lineage of artifacts: %s", error)
+        logger.error("The runs were uploaded, but without the lineage of artifacts: %s", error)
 
 
 def _is_synced(storage: Storage, run_name: str) -> bool:
@@ -134,7 +134,7 @@ def _copy_run(storage: Storage, name: str, destination: Path) -> None:
 def _warn_of_missing_tables(storage: Storage, run_folder: Path) -> None:
     """Say how to log the tables and images of a run again if `wandb sync` cannot find them."""
     if missing := list_missing_files(run_folder):
-        logger.warning(
+        logger.error(
             "%s: %d tables and images cannot be read, such as %s. W&B will lack them. To log them "
             "again, run `pixel-quorum aggregate out=%s tracking=online`.",
             run_folder.name,

@@ -82,4 +82,4 @@ def close_without_raising(tracker: Tracker, *, failed: bool) -> None:
     try:
         tracker.close(failed=failed)
     except Exception as error:
-        logger.warning("tracking: The run could not be closed: %s", format_one_line(error))
+        logger.error("tracking: The run could not be closed: %s", format_one_line(error))

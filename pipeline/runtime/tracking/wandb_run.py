@@ -174,7 +174,7 @@ class WandbRun:
     def _switch_to_offline(self, problem: str, error: Exception) -> None:
         """Treat the run as offline from now on, and tell the user how to upload it later."""
         self._is_online = False
-        logger.warning(
+        logger.error(
             "%s: %s The run is kept, and `pixel-quorum sync out=%s` uploads it.",
             problem,
             end_sentence(format_one_line(error)),

@@ -111,6 +111,7 @@ def test_a_launcher_is_refused_before_submission():
         ),
     ],
 )
-def test_a_harmless_setting_gets_one_warning(count_cells, caplog, arguments, n_cells, ignored):
+def test_a_harmless_setting_gets_one_remark(count_cells, caplog, arguments, n_cells, ignored):
+    caplog.set_level("INFO", "pixel_quorum")
     assert count_cells(arguments) == n_cells
     assert [message.split()[0] for message in caplog.messages] == ignored

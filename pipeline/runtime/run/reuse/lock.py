@@ -94,7 +94,7 @@ class Lock:
         try:
             call_with_retries(partial(self._update_record, released=True))
         except Exception as error:
-            logger.warning(
+            logger.error(
                 "The lock %s could not be released (%s). It will expire by itself.",
                 self._path,
                 error,
@@ -201,7 +201,7 @@ class Lock:
                 self._renewed_at = time.monotonic()
             except Exception as error:
                 self._renewal_error = error
-                logger.warning(
+                logger.error(
                     "The lock %s could not be renewed (%s). The next heartbeat tries again.",
                     self._path,
                     error,

@@ -1,12 +1,12 @@
 """Put a question to an `Examiner`, in this process or at another site, such as a worker."""
 
+import logging
 from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 from ....core.components.user_code.debugging import skip_breakpoints
-from ....core.system.command_caches import cache_for_command
 from ....core.system.patience import announce_if_slow
 from .examiner import Examiner
 
@@ -59,7 +59,6 @@ def describe_trial(topic: str, process: str, *, on_gpu: bool) -> str:
     return f"Trying {topic} on one image, on the {'GPU' if on_gpu else 'CPU'} of {process} ..."
 
 
-@cache_for_command
 def warn_once(text: str) -> None:
     """Print a warning, unless another run of this command has printed it."""
-    print(f"warning: {text}", flush=True)
+    logging.getLogger(__name__).warning("%s", text)

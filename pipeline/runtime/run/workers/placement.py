@@ -323,7 +323,7 @@ def _check_one_actor_fits(
             f"One actor needs {missing}, which is more than this machine has. Lower "
             "cluster.gpus_per_actor or cluster.threads."
         )
-    logger.warning(
+    logger.error(
         "One actor needs %s, which is more than any node has. Waiting up to %g s for new nodes.",
         missing,
         cluster["placement_timeout_s"],

@@ -285,7 +285,7 @@ class WorkerPool(ABC):
         try:
             report = call.result()
         except Exception as error:
-            logger.warning(
+            logger.error(
                 "A worker could not seal its rows, so the driver seals them. The cause: %s",
                 describe_worker_error(error),
             )

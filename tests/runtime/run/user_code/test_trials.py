@@ -204,7 +204,7 @@ def test_unchanged_functions_keep_their_rows_under_other_numbers_of_threads(caps
     methods = f"methods=[{','.join(f'trial_code.py:{x}' for x in [*names.split(), 'empty'])}]"
     first = run(*OWN_NETWORK, methods)
     warned = [x.split()[1] for x in capsys.readouterr().out.splitlines() if "warning: meth" in x]
-    assert warned == ["methods.unseeded:", "methods.stateful:"]
+    assert list(dict.fromkeys(warned)) == ["methods.unseeded:", "methods.stateful:"]
     for threads in (2, 3, 1):
         torch.set_num_threads(threads)
         assert run(*OWN_NETWORK, methods) == first
