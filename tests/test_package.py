@@ -112,6 +112,21 @@ assert len(pixel_quorum.__path__) == 1
     assert_runs(code, tmp_path)
 
 
+@pytest.mark.thorough
+def test_a_command_sets_pytorchs_variables_for_its_own_process_before_the_import(tmp_path):
+    code = """
+import os, sys
+from pixel_quorum.jobs import run
+assert "torch" not in sys.modules
+os.environ["GOMP_SPINCOUNT"] = "7"
+type(run.main).run = lambda *_, **__: 0
+run.main()
+names = ("TORCH_CUDNN_SDPA_DEPRIORITIZED", "PYTORCH_ENABLE_MPS_FALLBACK", "GOMP_SPINCOUNT")
+assert [os.environ[name] for name in names] == ["1", "1", "7"]
+"""
+    assert_runs(code, tmp_path)
+
+
 @pytest.mark.parametrize("category", [DeprecationWarning, FutureWarning])
 def test_a_deprecation_fails_a_test(category):
     with pytest.raises(category):

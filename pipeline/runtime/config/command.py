@@ -34,7 +34,7 @@ from ...core.system.pipe_permission import allow_pipes
 from ...core.system.terminal import guard_output
 from ...data.moving import use_command_places
 from ...errors import MultilineUsageError, RunError, UsageError
-from ..run.settings import WORKER_ENVIRONMENT
+from ..run.settings import TORCH_ENVIRONMENT
 from ..sweep import Combination, Sweep
 from ..sweep.grid import run_in_turn
 from . import history
@@ -286,8 +286,8 @@ def _prepare_process() -> None:
         # File names with other characters cannot be read in this locale, so restart in UTF-8 mode.
         os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONUTF8": "1"})
     guard_output()
-    # The driver checks the model while its workers start, so its threads must not spin either.
-    os.environ.setdefault("GOMP_SPINCOUNT", WORKER_ENVIRONMENT["GOMP_SPINCOUNT"])
+    # This process checks the model while its workers start, and may be the only worker itself.
+    os.environ.update(TORCH_ENVIRONMENT | os.environ)
     sys.path.append(os.getcwd())  # Plugins may be here. They must not shadow installed packages.
     gc.set_threshold(OBJECTS_PER_COLLECTION)
     atexit.register(_skip_final_garbage_collection)

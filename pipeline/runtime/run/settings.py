@@ -104,16 +104,19 @@ class RunOptions(ModelOptions):
         return self.cluster["address"] is None and not self.is_in_process
 
 
-WORKER_ENVIRONMENT = {
+TORCH_ENVIRONMENT = {
     # A waiting OpenMP thread sleeps after some microseconds. By default it spins for a tenth of a
     # second, on a core that the thread it waits for may need.
     "GOMP_SPINCOUNT": "3000",
-    # A worker already searches several images at once, and OpenCV would add a thread per core.
-    "OPENCV_FOR_THREADS_NUM": "1",
     # An operation that Apple's GPUs lack runs on the CPU instead of failing the image.
     "PYTORCH_ENABLE_MPS_FALLBACK": "1",
     # In 16 bits, an H100 would build a plan of cuDNN's attention for each new shape of a batch.
     "TORCH_CUDNN_SDPA_DEPRIORITIZED": "1",
+}
+"""Variables for every process that runs a model. They must be set before PyTorch is imported."""
+WORKER_ENVIRONMENT = TORCH_ENVIRONMENT | {
+    # A worker already searches several images at once, and OpenCV would add a thread per core.
+    "OPENCV_FOR_THREADS_NUM": "1",
     # These have the effect of `keep_freed_memory`, but for all threads.
     "MALLOC_ARENA_MAX": "1",
     "MALLOC_MMAP_MAX_": "0",
