@@ -7,6 +7,8 @@ from typing import NamedTuple
 import torch
 
 from ...core.facts import GIVEN, Fact
+from ...core.system.devices import may_fit_in_smaller_batch
+from ...core.system.error_messages import end_sentence, format_one_line
 from ...errors import UsageError
 from .outputs import Outputs
 from .pass_sample import PassSample, TimedPasses
@@ -43,6 +45,7 @@ class PrecisionTrial(NamedTuple):
         median_change: The median of these changes.
         scalar_range: The range of a scalar output in fp32, or None for a classifier.
         speedup: The device time in fp32, divided by that in mixed precision.
+        error: The message of an error that the model raises only in mixed precision.
     """
 
     format: str
@@ -52,6 +55,7 @@ class PrecisionTrial(NamedTuple):
     median_change: float
     scalar_range: float | None = None
     speedup: float = 1.0
+    error: str = ""
 
     def describe_change(self) -> str:
         """Return a clause that states the measured change."""
@@ -63,6 +67,8 @@ class PrecisionTrial(NamedTuple):
 
     def describe_problem(self) -> str:
         """Return a sentence that says why the model needs fp32, or an empty text."""
+        if self.error:
+            return f"The model fails in {self.format}, but not in fp32: {end_sentence(self.error)}"
         if not math.isfinite(self.mean_change):
             return f"The model overflows in {self.format} on masked images of these data."
         scale = 1 if self.scalar_range is None else self.scalar_range
@@ -96,9 +102,11 @@ def time_mixed_precision(sample: PassSample) -> PrecisionTrial:
     on_gpu = sample.model.device.type != "cpu"
     n_rows = TIMED_GPU_ROWS_PER_IMAGE if on_gpu else ROWS_PER_IMAGE
     deadline = time.monotonic() + MAX_TIMING_S
-    rounds = [_run_round(sample, n_rows) for _ in range(2 if on_gpu else 1)]
-    while len(rounds) < MAX_ROUNDS and time.monotonic() < deadline:
+    rounds, min_rounds = [], 2 if on_gpu else 1
+    while len(rounds) < (MAX_ROUNDS if time.monotonic() < deadline else min_rounds):
         rounds.append(_run_round(sample, n_rows))
+        if not (trial := rounds[-1][0]).n_passes:
+            return trial  # The failed passes are still in the sample's engine.
     trials, full_s, mixed_s = zip(*rounds, strict=True)
     return trials[-1]._replace(speedup=min(full_s) / min(mixed_s))
 
@@ -110,8 +118,12 @@ def _run_round(sample: PassSample, n_rows: int) -> tuple[PrecisionTrial, float, 
     full = sample.time_passes(n_rows, model.with_mixed_precision(False))
     try:
         mixed = sample.time_passes(n_rows, model)
-    except UsageError:  # An output is NaN, which it was not in fp32.
-        trial = PrecisionTrial(name, 0, math.inf, math.inf, math.inf)
+    except Exception as error:
+        if may_fit_in_smaller_batch(error):
+            raise
+        # UsageError means that an output is NaN. PyTorch raises others, as for a constant of -1e9.
+        message = "" if isinstance(error, UsageError) else format_one_line(error)
+        trial = PrecisionTrial(name, 0, math.inf, math.inf, math.inf, error=message)
         return trial, full.seconds_per_forward, math.inf
     full_C, mixed_C = _read_explained_output(full), _read_explained_output(mixed)
     change_C = (mixed_C - full_C).abs()

@@ -13,7 +13,11 @@ from pixel_quorum.core.storage import RunDir
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.game.pass_sample import PassSample
-from pixel_quorum.inference.game.precision_trial import PrecisionTrial, check_mixed_precision
+from pixel_quorum.inference.game.precision_trial import (
+    PrecisionTrial,
+    check_mixed_precision,
+    time_mixed_precision,
+)
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.inference.players import View
 from pixel_quorum.inference.players.patch_grid import PatchGrid
@@ -180,6 +184,39 @@ def test_a_model_that_needs_fp32_is_refused_before_any_row(
     with pytest.raises(UsageError, match=message):
         plain_curves.compare(network, data, tmp_path / "run", MIXED, transform=TRANSFORM)
     assert not RunDir(str(tmp_path / "run"), CURVES).list_parts()
+
+
+def build_sample(network: nn.Module) -> PassSample:
+    model = Model(module=network, preprocessing={"input_size": (3, SIDE, SIDE)})
+    views = [View(image_CHW, model.preprocessing) for image_CHW in INPUTS]
+    return PassSample(model, views, PatchGrid(grid=GRID).cut(SIDE, SIDE), {Zero(): 1})
+
+
+def test_an_error_that_only_fp16_raises_is_quoted_with_the_setting(monkeypatch):
+    monkeypatch.setattr(Model, "mixed_dtype", torch.float16)
+    network = build_offset_network(0)
+    network[-2].register_forward_hook(lambda _, inputs, x: x.masked_fill(x > 1e3, -1e9))
+    message = "fails in fp16, but not in fp32: .*without overflow. Use engine.precision=fp32"
+    with pytest.raises(UsageError, match=message):
+        check_mixed_precision(build_sample(network))
+    assert "fails in fp16" in time_mixed_precision(build_sample(network)).describe_problem()
+
+
+def test_a_lack_of_memory_in_the_trial_is_not_blamed_on_the_format():
+    def run_out_of_memory(*_):
+        if torch.is_autocast_enabled("cpu"):
+            raise torch.OutOfMemoryError("The device is full.")
+
+    network = build_offset_network(0)
+    network[-2].register_forward_hook(run_out_of_memory)
+    with pytest.raises(torch.OutOfMemoryError):
+        check_mixed_precision(build_sample(network))
+
+
+def test_the_timing_of_a_model_that_overflows_ends_with_its_refusal(monkeypatch):
+    monkeypatch.setattr(Model, "mixed_dtype", torch.float16)
+    trial = time_mixed_precision(build_sample(build_offset_network(1e5)))
+    assert "overflows in fp16" in trial.describe_problem()
 
 
 @pytest.mark.parametrize(
