@@ -26,12 +26,19 @@ OUT_OF_MEMORY_PHRASES = (
     "memoryerror",  # A failed row names the class of its exception.
 )
 """Lower-case parts of the messages with which libraries report that memory has run out."""
-NO_CONVOLUTION_PHRASES = (
+NO_HANDLE_PHRASE = "create(handle)"
+"""cuSOLVER, cuBLAS and cuSPARSE create a handle for each thread, outside PyTorch's cache. If that
+cache has filled the GPU, they report this call with a status such as an internal error."""
+LARGE_BATCH_PHRASES = (
+    NO_HANDLE_PHRASE,
+    # A kernel has too many blocks, as fused attention has beyond 65,535 rows or windows.
+    "invalid configuration argument",
+    # No algorithm of cuDNN gets its workspace.
     "unable to find an engine to execute this computation",
     "unable to find a valid cudnn algorithm",
     "no valid convolution algorithms available",
 )
-"""What PyTorch reports if no algorithm of cuDNN gets its workspace, among other causes."""
+"""Lower-case parts of the messages that too large a batch can cause, among other causes."""
 
 
 def choose_device() -> str:
@@ -158,10 +165,10 @@ def is_out_of_memory(error: BaseException | None) -> bool:
 
 
 def may_fit_in_smaller_batch(error: BaseException | None) -> bool:
-    """Check whether memory ran out, or cuDNN has failed in a way that can hide a lack of memory."""
+    """Check whether memory ran out, or a kernel has failed as it can for too large a batch."""
     return error is not None and (
         is_out_of_memory(error)
-        or any(phrase in str(error).lower() for phrase in NO_CONVOLUTION_PHRASES)
+        or any(phrase in str(error).lower() for phrase in LARGE_BATCH_PHRASES)
         or may_fit_in_smaller_batch(error.__cause__)
     )
 

@@ -19,7 +19,7 @@ import numpy as np
 import torch
 
 from ...core.counters import Counters
-from ...core.system.devices import may_fit_in_smaller_batch, release_cached_memory
+from ...core.system.devices import NO_HANDLE_PHRASE, may_fit_in_smaller_batch, release_cached_memory
 from ...models import Model
 from .budget import TokenBudget, get_size_step
 from .device import measure_elapsed_seconds, record_timestamp
@@ -52,6 +52,7 @@ class _ProgramState:
     budget: TokenBudget
     mixes_lengths: bool
     flops_by_length: dict[int, float] = field(default_factory=dict)
+    has_lacked_handle: bool = False
 
 
 PoolKey = tuple[_ProgramState, int]
@@ -372,13 +373,18 @@ class Engine:
     def _handle_failure(self, key: PoolKey, entries: list[QueuedRows], error: Exception) -> None:
         """Retry rows in smaller batches if memory ran out, or else fail their requests.
 
-        A single row is not retried. A request fails only once: its pooled rows are dropped, and the
-        error is thrown into its task.
+        A library that cannot create its handle needs only PyTorch's cache, so that batch is first
+        repeated as it is. Otherwise a single row is not retried. A request fails only once: its
+        pooled rows are dropped, and the error is thrown into its task.
         """
-        n_rows = sum(len(entry.indices) for entry in entries)
-        if n_rows > 1 and may_fit_in_smaller_batch(error):
-            key[0].budget.halve(count_tokens(entries))
-            self.counters.shrunk_batches += key[0].budget.tokens < self.tokens_per_batch // 2
+        state, n_rows = key[0], sum(len(entry.indices) for entry in entries)
+        needs_cache = NO_HANDLE_PHRASE in str(error).lower() and not state.has_lacked_handle
+        if needs_cache or (n_rows > 1 and may_fit_in_smaller_batch(error)):
+            if needs_cache:
+                state.has_lacked_handle = True
+            else:
+                state.budget.halve(count_tokens(entries))
+                self.counters.shrunk_batches += state.budget.tokens < self.tokens_per_batch // 2
             release_cached_memory(self.model.device)
             self._pools[key].put_back(entries)
             return

@@ -12,6 +12,9 @@ import numpy as np
 from .programs import BatchRows
 from .tasks import PooledTask, Reply, Request
 
+MAX_BATCH_ROWS = 2**15
+"""CUDA's fused attention fails beyond 65,535 rows, however short they are."""
+
 
 @dataclass(eq=False, slots=True)
 class PendingRequest:
@@ -82,16 +85,18 @@ class Pool:
         self.tokens += count_tokens(entries)
 
     def take(self, max_tokens: int) -> list[QueuedRows]:
-        """Remove the oldest rows that fit into `max_tokens`, and at least one row."""
+        """Remove the oldest rows that fit into `max_tokens` and a batch, and at least one row."""
         taken: list[QueuedRows] = []
-        free_tokens = max_tokens
-        while self.entries and (tokens := sum(self.entries[0].lengths)) <= free_tokens:
+        free_tokens, free_rows = max_tokens, MAX_BATCH_ROWS
+        while self.entries and len(lengths := self.entries[0].lengths) <= free_rows:
+            if (tokens := sum(lengths)) > free_tokens:
+                break
             taken.append(self.entries.popleft())
-            free_tokens -= tokens
+            free_tokens, free_rows = free_tokens - tokens, free_rows - len(lengths)
         if self.entries:
             pending, indices, lengths = self.entries.popleft()
-            n_rows = max(bisect_right(list(accumulate(lengths)), free_tokens), 0 if taken else 1)
-            if n_rows:
+            n_fitting = bisect_right(list(accumulate(lengths[:free_rows])), free_tokens)
+            if n_rows := max(n_fitting, 0 if taken else 1):
                 taken.append(QueuedRows(pending, indices[:n_rows], lengths[:n_rows]))
                 free_tokens -= sum(lengths[:n_rows])
             if n_rows < len(indices):

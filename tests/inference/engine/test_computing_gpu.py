@@ -182,9 +182,9 @@ class SmallMemory(PerRowProgram):
         return rows
 
 
-def run_rows(error):
+def run_rows(error, n_rows=7):
     def request_rows():
-        reply = yield Request(SmallMemory(error), ObjectRows(range(7)))
+        reply = yield Request(SmallMemory(error), ObjectRows(range(n_rows)))
         return reply.answer
 
     model = Model(module=nn.Identity(), preprocessing={"input_size": (3, 8, 8)})
@@ -201,6 +201,8 @@ def run_rows(error):
         "HIP error: out of memory",
         "MPS backend out of memory (MPS allocated: 9 GB)",
         "Invalid buffer size: 12 GB",
+        "CUDA error: invalid configuration argument",
+        "CUDA error: CUBLAS_STATUS_NOT_INITIALIZED when calling `cublasCreate(handle)`",
     ],
 )
 def test_any_report_of_a_full_device_halves_the_batch(message):
@@ -213,6 +215,41 @@ def test_a_single_row_keeps_the_message_of_cudnn(monkeypatch):
     with pytest.raises(RuntimeError) as raised:
         run_rows(error)
     assert raised.value is error and not devices.is_out_of_memory(error)
+
+
+@pytest.mark.parametrize("n_rows", [1, 7])
+def test_a_library_without_a_handle_gets_the_cache_and_the_same_batch_again(n_rows, monkeypatch):
+    error = RuntimeError("CUSOLVER_STATUS_INTERNAL_ERROR, when calling `cusolverDnCreate(handle)`")
+    empty_cache, sizes = Mock(), []
+
+    def launch(self, model, pieces, count_forwards):
+        sizes.append(len(pieces[0]))
+        if not empty_cache.called:
+            raise error
+        return list(pieces[0])
+
+    monkeypatch.setattr(torch.cpu, "empty_cache", empty_cache, raising=False)
+    monkeypatch.setattr(SmallMemory, "launch", launch)
+    assert run_rows(error, n_rows) == [list(range(n_rows))] and sizes == [n_rows] * 2
+    monkeypatch.setattr(SmallMemory, "launch", Mock(side_effect=error))
+    with pytest.raises(RuntimeError, match="cusolverDnCreate"):
+        run_rows(error, n_rows)
+
+
+@pytest.mark.parametrize("sizes", [[70_000], [30_000] * 3])
+def test_no_batch_has_more_rows_than_fused_attention_allows(sizes):
+    class ShortRows(SmallMemory):
+        def launch(self, model, pieces, count_forwards):
+            assert sum(map(len, pieces)) <= 65_535
+            return [row for piece in pieces for row in piece]
+
+    def request_rows(n_rows):
+        return (yield Request(program, ObjectRows(range(n_rows)))).answer
+
+    program = ShortRows(None)
+    model = Model(module=nn.Identity(), preprocessing={"input_size": (3, 8, 8)})
+    answers = Engine(model, tokens_per_batch=2**20).run(map(request_rows, sizes), in_flight=3)
+    assert list(answers) == [list(range(n_rows)) for n_rows in sizes]
 
 
 def test_a_wrapped_report_counts_and_another_error_does_not():
