@@ -77,7 +77,7 @@ def main(settings: dict[str, Any]) -> None:
     if verdict := load_verdict([summary], options):
         save_json(run, verdict)
         print(f"\n{format_verdict(verdict)}")
-    print(f"\n{summary.terminal_text}")
+    print(f"\n{summary.document.to_text()}")
     if config.to:
         from pixel_quorum.audits.export import export_findings
 

@@ -34,7 +34,7 @@ def write_report(
     report_path, summaries = _aggregate(settings, scopes, is_tracked=is_final)
     verdict = summaries[0].results if summaries[0].name == "failure_groups" else None
     if not is_final:
-        text = next(summary.terminal_text for summary in summaries if summary.name == "audit")
+        text = next(summary.document.to_text() for summary in summaries if summary.name == "audit")
         headline = text.partition("\n")[0]
         print(f"{PARTIAL_REPORT_PREFIX}{headline}\nreport: {report_path}", flush=True)
         return verdict
@@ -42,7 +42,7 @@ def write_report(
         # The verdict came first and has scrolled away, so it is repeated last. It stands for the
         # tables of the search, which `aggregate` and the report show.
         summaries = [*(entry for entry in summaries if entry.name == "audit"), summaries[0]]
-    text = "\n\n".join(summary.terminal_text for summary in summaries)
+    text = "\n\n".join(summary.document.to_text() for summary in summaries)
     print(f"\n{text}\n\nreport: {report_path}", flush=True)
     return verdict
 
@@ -65,7 +65,7 @@ def announce_verdict(settings: Mapping[str, Any], *, is_printed: bool) -> StudyS
     if not others:  # No image could be classified, so there is only the summary of the search.
         return None
     if is_printed:
-        print(f"\n{summary.terminal_text}")
+        print(f"\n{summary.document.to_text()}")
     print(f"\nThe verdict is in {report_path}\n", flush=True)
     return summary
 

@@ -326,14 +326,7 @@ def _track_evidence(
     settings: dict[str, Any], verdict: StudySummary | None
 ) -> AbstractContextManager[Callable[[Outcome], None]]:
     """Log the search for evidence to the tracker, in a run that has the verdict."""
-    known_values = None
-    if verdict:
-        is_private = settings["tracking"].get("private")
-        known_values = {
-            **(verdict.anonymous_numbers if is_private else verdict.numbers),
-            **verdict.texts,
-        }
-    return tracking.track_evaluation(settings, known_values)
+    return tracking.track_evaluation(settings, verdict)
 
 
 def get_exit_status(settings: Mapping[str, Any], verdict: Verdict | None) -> int:

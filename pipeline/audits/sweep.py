@@ -64,9 +64,11 @@ def compare_audits(sweep: Sweep) -> int:
     summary = choose_checkpoint(candidates, run, confidence)
     save_study_files(run, summary, [])
     sections = [summary.build_section()]
-    report_path = write_report(run, sections, confidence=confidence, title="Checkpoints")
+    report_path = write_report(
+        run, sections, confidence=confidence, title="Checkpoints", tables=summary.document.tables
+    )
     tracking.log_aggregation(shared, [summary])
-    print(f"\n{summary.terminal_text}\n\nreport: {report_path}", flush=True)
+    print(f"\n{summary.document.to_text()}\n\nreport: {report_path}", flush=True)
     chosen = next((record for record in summary.rows if record["chosen"]), summary.rows[0])
     return EXIT_STATUSES[chosen["decision"]] if chosen["requirements"] else 0
 

@@ -4,11 +4,20 @@ import math
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
+from numbers import Real
 from typing import Any
 
 import pyarrow as pa
 
 from ..analysis.report.content import MeanCurve, describe_estimates
+from ..analysis.report.document import (
+    Document,
+    Output,
+    Pictures,
+    TableBlock,
+    Text,
+    build_record_block,
+)
 from ..analysis.report.method_styles import STYLES_FILE_STEM
 from ..analysis.statistics import LABEL_COLUMNS, build_typed_table
 from ..attribution.metrics.direction import (
@@ -23,7 +32,6 @@ from ..core.system.counts import format_count
 from ..core.system.terminal import ProgressLines
 from ..data.stored_images import TABLE_STEM
 from ..studies.base import AggregationOptions, CellScore, Study, StudySummary
-from ..studies.base.summary import Panel
 from ..studies.base.work import build_methods
 from .analysis.aggregate import (
     CurvesAggregate,
@@ -42,15 +50,14 @@ from .report.edits import format_edits
 from .report.image_figure import build_tracker_samples
 from .report.interactions import (
     build_interaction_charts,
-    build_interaction_table,
     collect_interaction_numbers,
     describe_findings,
 )
 from .report.mean_curves import build_tracker_charts, list_main_curves
 from .report.pairs import (
-    build_pair_panels,
     collect_pair_numbers,
     describe_pair_summaries,
+    draw_pair_examples,
 )
 from .report.protocol import describe_protocol
 from .report.section import build_section
@@ -65,6 +72,13 @@ GROUP_COLUMNS = (
     *("metric", "measure", "n", "seeds"),
 )
 """The columns of curves.parquet that describe the group of a mean curve."""
+ANONYMOUS_COLUMNS = frozenset(
+    {
+        *("title", "dataset", "model", "players", "masking", "curve_masking", "method"),
+        *("objective", "metric", "judge", "measure", "subset", "fingerprint"),
+    }
+)
+"""The summary's columns of text that a private tracker gets."""
 CURVES_SCHEMA = pa.schema(
     [
         *((x, pa.int64() if x in ("n", "seeds") else pa.string()) for x in GROUP_COLUMNS),
@@ -89,8 +103,6 @@ def summarize_curves(
     else:
         aggregate = aggregate_curves(run, options)
     views = build_views(aggregate)
-    columns = TableColumns(aggregate, views.metric_tables.values())
-    tables = {**build_further_tables(views), **views.pair_tables, **views.agreement_tables}
     numbers, directions = _collect_tracked_numbers(aggregate)
     extra_files: dict[str, pa.Table | None] = {"curves": build_curves_table(aggregate)}
     extra_files["agreement"] = None  # The file of an earlier release would describe other rows.
@@ -99,38 +111,20 @@ def summarize_curves(
     rows_by_file |= {"edits": aggregate.edits, "extremes": list_extremes(aggregate)}
     for name, rows in rows_by_file.items():
         extra_files[name] = build_typed_table(rows) if rows else None
-    sweep_tables = {name: view.table for name, view in views.sections.items() if view.table.rows}
-    subject = aggregate.subject.text
-    files = {
-        name: replace(x, subject=x.subject or subject)
-        for name, x in (sweep_tables | tables).items()
-    }
-    files |= {name: table.build_files() for name, table in views.metric_tables.items()}
     return StudySummary(
         run=run,
         name="summary",
         rows=[group.summary for group in aggregate.groups],
-        terminal_text=format_main_result(views),
-        terminal_text_has_answer=bool(aggregate.savings),  # Their findings count the patches too.
-        tables=files,
-        subject=subject,
+        document=_build_document(views, options),
+        subject=aggregate.subject.text,
         caveats=list_image_warnings(aggregate),
         failures=aggregate.failures.text,
         build_section=partial(build_section, run, views, options),
-        build_samples=partial(
-            build_tracker_samples, aggregate.stored_rows, aggregate.names, options.plugins
-        ),
-        build_panels=partial(_build_panels, views, options),
-        charts=[
-            *build_tracker_charts(aggregate, columns),
-            *build_interaction_charts(aggregate, views.findings),
-        ],
         numbers=numbers | collect_interaction_numbers(aggregate) | collect_pair_numbers(aggregate),
         extra_files=extra_files,
         build_image_files=partial(_build_image_files, aggregate.scores),
         directions=directions,
         cell_scores=[_build_cell_score(aggregate, group) for group in aggregate.groups],
-        texts=_collect_texts(views),
         optional_columns=[*OBJECTIVE_SPECIFIC_COLUMNS, *PUBLISHED_COLUMNS],
     )
 
@@ -139,27 +133,70 @@ def _build_image_files(scores: Scores) -> dict[str, Iterable[pa.Table] | None]:
     return {"scores": scores.iter_batches(), TABLE_STEM: [scores.annotations.table.to_arrow()]}
 
 
-def _collect_texts(views: ResultViews) -> dict[str, str]:
-    """Return the conclusions and the legends by their names in a tracker."""
+def _build_document(views: ResultViews, options: AggregationOptions) -> Document:
+    """Collect the texts, the tables, the charts and the pictures of a result."""
     aggregate = views.aggregate
-    texts = {"answer": format_headline(aggregate)}
-    texts |= {f"verdict/{verdict.context}": verdict.text for verdict in aggregate.verdicts}
-    texts["edits"] = format_edits(aggregate.edits, views.metric_tables.values())
-    texts["maskings/leads"] = " ".join(views.leads)
-    texts["interactions/findings"] = describe_findings(aggregate)
-    texts |= describe_pair_summaries(aggregate)
-    texts["curves/estimates"] = describe_estimates(
+    terminal = Text(format_main_result(views), Output.TERMINAL, is_wrapped=False)
+    document = Document({"terminal": terminal} | _collect_texts(views) | _collect_tables(views))
+    columns = TableColumns(aggregate, views.metric_tables.values())
+    charts = build_tracker_charts(aggregate, columns)
+    charts += build_interaction_charts(aggregate, views.findings)
+    document |= {chart.key: chart for chart in charts}
+    anonymous_rows = (
+        {name: x for name, x in row.items() if isinstance(x, Real) or name in ANONYMOUS_COLUMNS}
+        for row in (group.summary for group in aggregate.groups)
+    )
+    document["summary"] = build_record_block(anonymous_rows, Output.PRIVATE_TRACKER)
+    document["summary/images"] = Pictures(
+        partial(build_tracker_samples, aggregate.stored_rows, aggregate.names, options.plugins)
+    )
+    document["pairs/images"] = Pictures(partial(draw_pair_examples, aggregate, options.plugins))
+    return document
+
+
+def _collect_texts(views: ResultViews) -> dict[str, Text]:
+    """Return the conclusions by their names in a tracker."""
+    aggregate = views.aggregate
+    anonymous = {"answer": format_headline(aggregate)}
+    anonymous |= {f"verdict/{verdict.context}": verdict.text for verdict in aggregate.verdicts}
+    anonymous["edits"] = format_edits(aggregate.edits, views.metric_tables.values())
+    anonymous["maskings/leads"] = " ".join(views.leads)
+    anonymous["interactions/findings"] = describe_findings(aggregate)
+    anonymous["curves/estimates"] = describe_estimates(
         [curve for group in aggregate.groups for curve in list_main_curves(group)]
     )
-    texts["curves/magnitudes"] = list_marked_curves(aggregate)
-    texts |= {f"{name}/verdict": " ".join(view.paragraphs) for name, view in views.sweeps.items()}
-    texts |= {f"{name}/legend": view.table.title for name, view in views.sections.items()}
+    anonymous["curves/magnitudes"] = list_marked_curves(aggregate)
+    named = describe_pair_summaries(aggregate)
+    named |= {f"{name}/verdict": " ".join(view.paragraphs) for name, view in views.sweeps.items()}
     for name, table in views.metric_tables.items():
-        texts[f"{name}/protocol"] = describe_protocol(aggregate, table.grid)
-        texts[f"{name}/statement"] = format_statement(aggregate, table.grid)
-        texts[f"{name}/legend"] = table.describe_display_records()
-        texts[f"{name}/controls"] = table.describe_controls()
-    return {name: text for name, text in texts.items() if text}
+        named[f"{name}/protocol"] = describe_protocol(aggregate, table.grid)
+        named[f"{name}/statement"] = format_statement(aggregate, table.grid)
+        anonymous[f"{name}/controls"] = table.describe_controls()
+    texts = {name: Text(text, Output.ANY_TRACKER) for name, text in anonymous.items()}
+    return texts | {name: Text(text, Output.TRACKER) for name, text in named.items()}
+
+
+def _collect_tables(views: ResultViews) -> dict[str, TableBlock]:
+    """Return the tables by the stems of their files."""
+    aggregate, subject = views.aggregate, views.aggregate.subject.text
+    tables = {name: view.table for name, view in views.sections.items() if view.table.rows}
+    tables |= build_further_tables(views) | views.pair_tables | views.agreement_tables
+    trackers = dict.fromkeys([*views.sections, "interactions", "pairs"], Output.TRACKER)
+    trackers |= dict.fromkeys(views.masking_tables, Output.ANY_TRACKER)
+    blocks = {
+        name: TableBlock(
+            replace(table, subject=table.subject or subject),
+            Output.FILES | trackers.get(name, Output.NONE),
+        )
+        for name, table in tables.items()
+    }
+    for name, metric_table in views.metric_tables.items():
+        table = metric_table.build_files()
+        reasons = {key for record in table.records for key in record if key.endswith("/reason")}
+        blocks[name] = TableBlock(table, Output.FILES | Output.ANY_TRACKER, named_columns=reasons)
+        facts = state_table(aggregate, metric_table.grid).list_records()
+        blocks[f"{name}/facts"] = build_record_block(facts)
+    return blocks
 
 
 def format_headline(aggregate: CurvesAggregate) -> str:
@@ -225,30 +262,6 @@ def build_curves_table(aggregate: CurvesAggregate) -> pa.Table:
             labels["seeds"] = 1
         tables += [_build_curve_table(curve, labels) for curve in group.iter_mean_curves()]
     return pa.concat_tables(tables)
-
-
-def _build_panels(
-    views: ResultViews, options: AggregationOptions, n_images: int
-) -> dict[str, Panel]:
-    """Build a tracker's tables of a sweep, the metrics, the interactions and the maskings."""
-    panels = {
-        f"{name}/methods": Panel("table", view.table.records)
-        for name, view in views.sweeps.items()
-        if view.table.records
-    }
-    for name, view in views.supplements.items():
-        panels[f"{name}/table"] = Panel("table", view.table.records)
-    for name, metric_table in views.metric_tables.items():
-        panels[f"{name}/table"] = Panel("table", metric_table.list_display_records())
-        panels[f"{name}/values"] = Panel("table", metric_table.list_records())
-        facts = state_table(views.aggregate, metric_table.grid).list_records()
-        panels[f"{name}/facts"] = Panel("table", facts)
-    if (interactions := build_interaction_table(views.aggregate, views.findings)).rows:
-        panels["interactions/table"] = Panel("table", interactions.records)
-    panels |= build_pair_panels(views.aggregate, options.plugins, n_images)
-    for name, table in views.masking_tables.items():
-        panels[f"{name}/quality"] = Panel("table", table.records)
-    return panels
 
 
 def _build_curve_table(curve: MeanCurve, labels: Summary) -> pa.Table:

@@ -10,10 +10,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..analysis.report import Section, figures, page
+from ..analysis.report.document import Output
 from ..analysis.report.image_reader import GalleryRow, RunImageReader
-from ..analysis.report.metric_tables import render_metric_comparison
+from ..analysis.report.metric_tables import build_metric_blocks
 from ..analysis.report.tables import Table
-from ..analysis.report.templates import render_template
+from ..analysis.report.templates import render_document, render_template
 from ..core.storage import Storage
 from ..curves.analysis.magnitudes import MAGNITUDES_MARK
 from ..curves.comparison.drift import DisplayedDrift, DriftedImage, find_most_drifted_images
@@ -104,7 +105,9 @@ def build_verdict_section(
         magnitudes_note=result.magnitudes_note,
         methods=_tabulate_methods(result),
         quantities=result.build_table(result.styles.format_title),
-        metrics=render_metric_comparison(result.metrics) if result.metrics else "",
+        metrics=render_document(build_metric_blocks(result.metrics, Output.PAGE))
+        if result.metrics
+        else "",
         trend=plot_trend(history),
         explanations=explanations,
     )

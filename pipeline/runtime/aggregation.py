@@ -71,15 +71,15 @@ def aggregate_and_report(
     if conclusion.summary is not None:
         save_study_files(run, conclusion.summary, [])
         summaries = [conclusion.summary, *summaries]
-    paragraphs = [summary.terminal_text for summary in summaries]
+    paragraphs = [summary.document.to_text() for summary in summaries]
 
     scored_cells = _score_cells(settings, summaries, sweep_cells)
     if scored_cells:
         subject = " ".join(filter(None, (summary.subject for summary in summaries)))
         paragraphs.append(_save_sweep_table(run, scored_cells, subject).to_text())
 
-    table_names = [name for summary in summaries for name in summary.tables]
-    _remove_other_tables(run, [*table_names, "sweep"] if scored_cells else table_names)
+    tables = {name: x for summary in summaries for name, x in summary.document.tables.items()}
+    _remove_other_tables(run, [*tables, "sweep"] if scored_cells else list(tables))
 
     with announce_if_slow("Writing the report ...", sys.stderr):
         sections = _build_study_sections(summaries, config.gallery)
@@ -91,7 +91,7 @@ def aggregate_and_report(
             confidence=config.confidence,
             notes=notes,
             arguments=format_arguments(settings, MethodStyles.load(run, ()).chosen_names),
-            tables={name: x for summary in summaries for name, x in summary.tables.items()},
+            tables=tables,
         )
 
     shows_last_command = scopes is not None and len(scopes) == 1 and all(scopes.values())
@@ -177,7 +177,7 @@ def save_study_files(
     with announce_if_slow("Writing the scores of all images ...", sys.stderr):
         for name, batches in summary.build_image_files().items():
             statistics.replace_table(run, name, batches)
-    for name, table in summary.tables.items():
+    for name, table in summary.document.tables.items():
         _save_table(run, name, table)
 
 

@@ -94,7 +94,7 @@ def test_subset_selects_correct_or_wrong_predictions(tmp_path, subset, n):
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out, "subset": subset})
     (summary,) = study.rows
     assert summary["n"] == n and summary["subset"] == subset
-    has_table = "highest_confidence" in study.tables
+    has_table = "highest_confidence" in study.document.tables
     assert (
         has_table == (subset != "correct") == ("Highest confidence" in study.build_section(0).html)
     )
@@ -144,7 +144,7 @@ def test_images_without_a_step_in_the_budget_are_reported(tmp_path):
     (summary,) = study.rows
     assert [summary[f"missed_{budget}"] for budget in (25, 50, 75, 100)] == [4, 0, 0, 0]
     assert [summary[f"highest_{budget}"] for budget in (25, 100)] == pytest.approx([0.1, 0.4])
-    assert "0.100 (4 missed)" in study.tables["highest_confidence"].to_text()
+    assert "0.100 (4 missed)" in study.document.tables["highest_confidence"].to_text()
 
 
 def test_deletion_summary_omits_the_highest_confidence_metric(tmp_path):
@@ -153,7 +153,7 @@ def test_deletion_summary_omits_the_highest_confidence_metric(tmp_path):
         SETTINGS | {"out": write_parts(tmp_path, (rows, make_provenance("f"))).out}
     )
     assert ["highest_25" in summary for summary in study.rows] == [False, True]
-    assert "highest_confidence" not in study.tables
+    assert "highest_confidence" not in study.document.tables
 
 
 def test_output_files_have_the_same_schema_in_every_run(tmp_path):

@@ -123,7 +123,7 @@ def test_report_of_answers_has_a_changes_table(run):
     deletion = [row for row in study.rows if row["objective"] == "deletion"]
     assert [row["least_removed"] for row in deletion] == pytest.approx([0.05] * 3)
     assert [row["changed_10"] for row in deletion] == [1] * 3
-    assert "10 % is enough" in study.tables["changes"].heads
+    assert "10 % is enough" in study.document.tables["changes"].heads
     assert "What changes the answer" in study.build_section(0).html
 
 
@@ -132,4 +132,4 @@ def test_report_of_classes_has_no_changes_table(tmp_path):
         SETTINGS
         | {"out": write_parts(tmp_path, ([make_curve_row("a", "f")], make_provenance("f"))).out}
     )
-    assert "changes" not in study.tables
+    assert "changes" not in study.document.tables

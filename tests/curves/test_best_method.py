@@ -85,10 +85,10 @@ def test_more_images_are_conditional_and_never_a_large_multiple_of_those_seen(
     (stored,) = study.extra_files["comparisons"]["more_images"].to_pylist()
     assert 8 + stored == pytest.approx((2.8 * aucs.std(ddof=1) / lead) ** 2, rel=0.2)
     sentence = f"If the true lead is this large, about {shown} more images should settle it."
-    for text in (study.terminal_text, study.build_section(0).html):
+    for text in (study.document.to_text(), study.build_section(0).html):
         assert (sentence in text) == ("should settle it" in text) == (shown != "-")
         assert f"{stored:,}" not in text or shown != "-"
-    assert study.tables["comparisons"].rows[1][-2] == shown
+    assert study.document.tables["comparisons"].rows[1][-2] == shown
 
 
 def test_too_few_images_promise_no_number_that_would_settle_it(tmp_path):
@@ -126,7 +126,7 @@ def test_report_and_table_agree_for_any_reference(tmp_path):
     html, rival = study.build_section(0).html, best.rivals[0]
     assert f"{rival.difference:.3f} [{rival.low:.3f}, {rival.high:.3f}]" in html
     bounds = sorted((-rival.low, -rival.high))
-    comparisons = study.tables["comparisons"].to_text()
+    comparisons = study.document.tables["comparisons"].to_text()
     assert f"{-rival.difference:+.3f} [{bounds[0]:+.3f}, {bounds[1]:+.3f}]" in comparisons
 
 
@@ -151,7 +151,7 @@ def test_rows_that_explain_different_things_are_no_rivals(tmp_path, config, prep
     assert read_marks(run) == {"a1": "best", "b1": "tie", "b2": "best", "a2": "tie"}
     assert find_best_methods(run)[1].group_label == label
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
-    tables = [study.tables[name].for_paper for name in ("results", "results_2")]
+    tables = [study.document.tables[name].for_paper for name in ("results", "results_2")]
     best_means = [x.rows[row][column][:5] for x in tables for row, column in x.bold_cells]
     assert sorted(best_means) == ["0.300", "0.900"]
 
@@ -169,7 +169,7 @@ def test_equal_means_are_reported_without_a_lead(tmp_path):
     assert best.text == "insertion, 8 images: a is no better than b on these images"
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
     assert "the next best" not in study.build_section(0).html
-    assert "-0.000" not in study.terminal_text + study.tables["comparisons"].to_text()
+    assert "-0.000" not in study.document.to_text() + study.document.tables["comparisons"].to_text()
 
 
 def test_method_that_always_fails_does_not_block_the_verdict(tmp_path):
@@ -210,8 +210,8 @@ def test_every_caption_states_a_precision_other_than_fp32(tmp_path, precision, e
         for method in "ab"
     ]
     (study,) = registry.summarize_run(SETTINGS | {"out": write_parts(tmp_path, *parts).out})
-    assert "results" in study.tables
-    for table in study.tables.values():
+    assert "results" in study.document.tables
+    for table in study.document.tables.values():
         formats = table.to_all_formats()
         assert all(f"on 3 images of toy{ending}" in formats[x] for x in ("tex", "md"))
 

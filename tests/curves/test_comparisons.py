@@ -153,7 +153,10 @@ def test_search_scored_under_its_own_masking_is_flagged(run):
         if row["own_masking"]
     }
     assert flagged == {("moxi", "zero")}
-    assert "(own masking)" in summarize(run, against="gradcam").tables["comparisons"].to_text()
+    assert (
+        "(own masking)"
+        in summarize(run, against="gradcam").document.tables["comparisons"].to_text()
+    )
 
 
 def test_ranks_and_profiles_have_one_row_per_value(run):
@@ -301,7 +304,7 @@ def test_json_fields_define_clusters_and_subsets(tmp_path):
 )
 def test_the_comparisons_are_printed_only_if_a_setting_asks_for_them(run, settings, is_printed):
     study = summarize(run, **settings)
-    assert ("image by image" in study.terminal_text) == is_printed
+    assert ("image by image" in study.document.to_text()) == is_printed
 
 
 def test_auc_is_normalised_between_empty_and_whole_image(tmp_path):
@@ -404,6 +407,6 @@ def test_a_blank_image_is_called_enough_only_for_the_images_that_all_methods_hav
         return rows, make_provenance(method, method)
 
     parts = make_part("gradcam"), make_part("ours", status="failed", error="no")
-    answer = summarize(write_parts(tmp_path, *parts)).texts["answer"]
+    answer = summarize(write_parts(tmp_path, *parts)).document.texts["answer"]
     assert "for the 3 images that all methods have. This leaves out 3 images." in answer
     assert "no patches explain it" not in answer

@@ -44,7 +44,7 @@ def test_stored_declaration_serves_a_plugin_that_cannot_be_imported(tmp_path, is
     summary = summarize_curves(write_parts(tmp_path, (rows, metadata)), AggregationOptions())
     (row,) = summary.rows
     assert (row["value_low"] >= 0 and row["value_high"] <= 1) == is_declared
-    assert ("fair" in summary.tables["results"].heads[1]) == is_declared
+    assert ("fair" in summary.document.tables["results"].heads[1]) == is_declared
 
 
 @pytest.mark.thorough

@@ -88,10 +88,10 @@ def test_a_pooled_ratio_is_formed_within_each_group(tmp_path):
 
 def test_the_answer_fits_on_a_screen_and_the_report_has_it_too(tmp_path):
     study = summarize(write_run(tmp_path, n_classes=60), against="gradcam", by="class_name")
-    lines = study.terminal_text.splitlines()
+    lines = study.document.to_text().splitlines()
     assert len(lines) <= 40
     assert max(map(len, lines)) <= 100
-    assert "49 more groups" in study.terminal_text
+    assert "49 more groups" in study.document.to_text()
     best = f"{(MINE_N - THEIRS_N).argmax():03} ({(MINE_N - THEIRS_N).max():+.3f})"
     assert best in " ".join(lines)
     assert best in study.build_section(0).html
@@ -124,7 +124,7 @@ def test_the_answer_for_two_models_numbers_their_tables(tmp_path):
         for model in ("a_convolutional_network_with_a_long_name" * 2, "a_transformer")
         for method in ("mine", "gradcam")
     ]
-    text = summarize(write_parts(tmp_path, *parts), against="gradcam").terminal_text
+    text = summarize(write_parts(tmp_path, *parts), against="gradcam").document.to_text()
     answer = text[text.index("Differences from") :]
     assert "mine [2], all images" in answer
     assert "[2] is model a_transformer." in answer

@@ -169,7 +169,7 @@ def test_sweep_has_the_same_titles_in_all_outputs(sweep):
     }
     assert {row["title"] for row in study.rows} == expected
     assert len(study.rows) == 8 and all(row["n"] == 3 for row in study.rows)
-    lines = re.findall(r"^moxi, .*?(?=  )", study.terminal_text, re.MULTILINE)
+    lines = re.findall(r"^moxi, .*?(?=  )", study.document.to_text(), re.MULTILINE)
     assert sorted(lines) == sorted(re.sub(", (resnet18|vgg19)", "", title) for title in expected)
     section = study.build_section(1)
     views = list_views(section)
@@ -180,7 +180,7 @@ def test_sweep_has_the_same_titles_in_all_outputs(sweep):
         row_name = re.sub(", (resnet18|vgg19)", "", title)  # Each model has its own table.
         assert f"<td>{row_name}<td>" in section.html, "table"
         assert any(i["title"] == title for view in views for i in view["items"]), "gallery"
-        assert all(title in chart.lines for chart in study.charts)
+        assert all(title in chart.lines for chart in study.document.charts)
         assert f"insertion/{title}/auc_probability_low" in study.numbers
     assert sorted(view["model"] for view in views) == ["resnet18", "vgg19"]
     assert re.findall("<h3>model (resnet18|vgg19)</h3>", section.html)[:2] == ["resnet18", "vgg19"]
@@ -216,7 +216,7 @@ def test_report_lists_failed_rows_and_missing_images(tmp_path):
     study = summarize(
         write_parts(tmp_path, ([make_curve_row("a", "f"), failed], make_provenance("f")))
     )
-    assert "It has failed on 1 of 2 images." in " ".join(study.terminal_text.split())
+    assert "It has failed on 1 of 2 images." in " ".join(study.document.to_text().split())
     with open(page.write_report(study.run, [study.build_section(5)], confidence=0.95)) as file:
         html = file.read()
     assert "<code>toy/s.tar/b</code>, moxi: too &lt;dark&gt;" in html and "too <dark>" not in html
@@ -232,9 +232,9 @@ def test_fully_failed_group_has_a_table_row_without_numbers(tmp_path):
         ([failed], make_provenance("g", "gradcam")),
     ]
     study = summarize(write_parts(tmp_path, *parts))
-    assert re.search(r"Grad-CAM +- +-\n", study.terminal_text)
-    assert "It has failed on 1 of 1 image." in " ".join(study.terminal_text.split())
-    assert all(list(chart.lines) == ["moxi"] for chart in study.charts)
+    assert re.search(r"Grad-CAM +- +-\n", study.document.to_text())
+    assert "It has failed on 1 of 1 image." in " ".join(study.document.to_text().split())
+    assert all(list(chart.lines) == ["moxi"] for chart in study.document.charts)
     assert "Grad-CAM" in study.build_section(0).html
 
 
@@ -310,8 +310,8 @@ def test_mask_groups_have_distinct_titles_including_failed_groups(tmp_path):
     assert study.name == "undesirable"
     titles = {row["title"] for row in study.rows}
     assert titles >= {"f_tc, timm, cells=4", "f_tc, timm, cells=8", "f_tc, vgg19"}
-    assert len(titles) == 5 and all(title in study.terminal_text for title in titles)
-    assert "0 (+1 rows failed)" in study.terminal_text
+    assert len(titles) == 5 and all(title in study.document.to_text() for title in titles)
+    assert "0 (+1 rows failed)" in study.document.to_text()
     html = study.build_section(0).html
     assert all(f"<td>{title}<td>" in html for title in titles if "f_ntc" not in title)
     assert "f_tc, timm, cells=8/phi_low" in study.numbers

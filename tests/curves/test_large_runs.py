@@ -25,9 +25,9 @@ def test_the_table_is_printed_once_and_before_any_curve_is_read(tmp_path, monkey
     output = GrowingText()
     options = AggregationOptions(resamples=20)
     summary = summarize_curves(run, options, output.print)
-    output.print(summary.terminal_text)
+    output.print(summary.document.to_text())
     assert f"{summary.rows[0]['value']:.3f}" in printed[0]
-    assert "".join(printed) + capsys.readouterr().out == f"{summary.terminal_text}\n"
+    assert "".join(printed) + capsys.readouterr().out == f"{summary.document.to_text()}\n"
 
 
 @pytest.mark.parametrize("copies", [1, 2])

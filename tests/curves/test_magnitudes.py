@@ -51,12 +51,12 @@ def summarize(run):
 def test_tables_and_charts_have_the_note_and_keep_their_columns(tmp_path, rival, is_marked):
     summary = summarize(write_run(tmp_path, rival, ("blur", "fog")))
     for name in ("toys", "maskings", "results", "comparisons"):
-        files = summary.tables[name].to_all_formats()
+        files = summary.document.tables[name].to_all_formats()
         assert "‡" not in files.pop("csv")
         assert [SENTENCE in text for text in files.values()] == [is_marked] * 3, name
-    assert ("unseen ↑‡" in summary.tables["maskings"].heads) == is_marked
-    assert ("them: Deletion." in summary.tables["toys"].note) == is_marked
-    assert ("curves/magnitudes" in summary.texts) == is_marked
+    assert ("unseen ↑‡" in summary.document.tables["maskings"].heads) == is_marked
+    assert ("them: Deletion." in summary.document.tables["toys"].note) == is_marked
+    assert ("curves/magnitudes" in summary.document.texts) == is_marked
     html = str(summary.build_section(0).html)
     charts = summary.build_section(0).charts
     assert [chart.heading.endswith("‡") for chart in charts] == [is_marked] * 4

@@ -45,19 +45,19 @@ def summarize(out, parts, **options):
 
 def read_winners(summary):
     """Return the methods that are marked as the best, which all outputs must agree on."""
-    results, html = summary.tables["results"], summary.build_section(0).html
+    results, html = summary.document.tables["results"], summary.build_section(0).html
     best = [row for row in results.records if "best" in row.values()]
     winners = [row["method"] for row in best if not row.get("is_control")]
     files = results.to_all_formats()
     assert re.findall(r"^(\w+) & \\textbf", files["tex"], re.MULTILINE) == winners
     assert re.findall(r"^\| (\w+) \| \*\*", files["md"], re.MULTILINE) == winners
     assert (
-        re.findall(r"^(?!best )(\w+) +\(?[\d.]+\)?\*", summary.terminal_text, re.MULTILINE)
+        re.findall(r"^(?!best )(\w+) +\(?[\d.]+\)?\*", summary.document.to_text(), re.MULTILINE)
         == winners
     )
     assert re.findall(r"<tr><td>(\w+)<td><b>", html) == winners
     assert set(re.findall(r"For insertion, <b>(\w+)", html)) <= set(winners)
-    tracked = summary.build_panels(0)["results/table"].rows
+    tracked = summary.document.tables["results"].list_display_records()
     starred = [row["method"] for row in tracked if "*" in "".join(row.values())]
     assert starred == winners + ["best control"] * (len(best) > len(winners))
     return winners
@@ -69,12 +69,12 @@ def test_a_copy_that_differs_by_rounding_is_no_better_than_its_method(tmp_path):
         provenance["config"]["judge"] = {"_target_": Regions.component_id, "pooling": "rank"}
     for row, copied in zip(original[0], copy[0], strict=True):
         copied["auc_probability"] = row["auc_probability"] + 1e-7 * (row["key"] == "00")
-    records = summarize(tmp_path, [original, copy]).tables["results"].records
+    records = summarize(tmp_path, [original, copy]).document.tables["results"].records
     assert ["best" in record.values() for record in records] == [True, True]
 
 
 def read_column(summary, key=""):
-    records = summary.tables["results"].records
+    records = summary.document.tables["results"].records
     return {row["method"]: row[f"insertion AUC over regions{key}"] for row in records}
 
 
@@ -95,7 +95,7 @@ def test_a_method_does_not_gain_from_lacking_the_hard_images(tmp_path, select):
     assert set(summary.extra_files["curves"]["n"].to_pylist()) == {16}
     assert {row["method"]: row["left_out"] for row in summary.rows}["whole"] == 8
     assert read_winners(summary) == ["whole"]
-    assert "cover the same images" in " ".join(summary.terminal_text.split())
+    assert "cover the same images" in " ".join(summary.document.to_text().split())
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,7 @@ def test_a_method_with_few_images_gets_no_mean_and_costs_the_others_none(tmp_pat
     assert read_column(summary) == pytest.approx(expected, abs=2e-3, nan_ok=True)
     assert read_column(summary, "/n") == {"whole": 24, "poor": 24, "fragile": 0}
     assert read_winners(summary) == ["whole"]
-    assert note in " ".join(summary.terminal_text.split())
+    assert note in " ".join(summary.document.to_text().split())
 
 
 def test_a_method_with_further_images_does_not_cost_the_others_their_means(tmp_path):
@@ -144,19 +144,21 @@ def test_parentheses_hide_no_tie(tmp_path):
     summary = summarize(tmp_path, make_parts(values))
     assert read_column(summary, "/mark") == {"ours": "best", "uneven": "tie", "flat": None}
     assert read_column(summary, "/beats_controls")["uneven"] is False
-    files = summary.tables["results"].to_all_formats()
+    files = summary.document.tables["results"].to_all_formats()
     assert r"uneven & \underline{(0.5" in files["tex"] and "uneven | <ins>(0.5" in files["md"]
     assert "<u>(0.5" in summary.build_section(0).html
-    assert re.search(r"uneven +\(0.5\d+\)~", summary.terminal_text)
-    assert re.search(r"\(0.5\d+\)[^']*~", str(summary.build_panels(0)["results/table"].rows))
+    assert re.search(r"uneven +\(0.5\d+\)~", summary.document.to_text())
+    assert re.search(
+        r"\(0.5\d+\)[^']*~", str(summary.document.tables["results"].list_display_records())
+    )
 
 
 def test_the_line_of_the_controls_shows_that_any_control_ties(tmp_path):
     values = {"ours": (0.6, 0.6), "flat": (0.58, 0.58), "random_0": (0.01, 0.85)}
     summary = summarize(tmp_path, make_parts(values))
     assert read_column(summary, "/mark") == {"ours": "best", "flat": None, "random_0": "tie"}
-    assert re.search(r"best control +0.580~", summary.terminal_text)
-    assert "cannot be told from it" in summary.texts["results/legend"]
+    assert re.search(r"best control +0.580~", summary.document.to_text())
+    assert "cannot be told from it" in summary.document.tables["results"].title
 
 
 def test_the_name_of_a_folder_changes_no_interval(tmp_path):
@@ -174,7 +176,7 @@ def test_a_lucky_seed_does_not_stand_beside_the_best_mean(tmp_path):
     values = {"ours": (0.6, 0.6), "random_0": (0.7, 0.7), "random_1": (0.1, 0.1)}
     summary = summarize(tmp_path, make_parts(values))
     assert read_winners(summary) == ["ours"]
-    assert "Random (2 seeds) & 0.400" in summary.tables["results"].to_all_formats()["tex"]
+    assert "Random (2 seeds) & 0.400" in summary.document.tables["results"].to_all_formats()["tex"]
 
 
 def test_each_cell_of_a_sweep_has_the_means_and_marks_of_its_table(tmp_path):
@@ -184,7 +186,7 @@ def test_each_cell_of_a_sweep_has_the_means_and_marks_of_its_table(tmp_path):
     }
     parts = [part for model in values for part in make_parts(values[model], model, model=model)]
     cells = [CellRecord({"model": x}, {name: x + name for name in values[x]}) for x in values]
-    table = summarize(tmp_path, parts, cells=cells).tables["cells"]
+    table = summarize(tmp_path, parts, cells=cells).document.tables["cells"]
     assert {row[0]: [re.sub(r" ±\S+", "", x) for x in row[2:]] for row in table.rows} == {
         "steady": ["0.749*", "0.600*", "1.00"],
         "uneven": ["0.699", "0.570~", "2.00"],
@@ -215,7 +217,7 @@ def test_the_table_of_maskings_follows_the_same_rules(tmp_path, other, n_images,
         for masking in ("zero", "blur")
         for part in make_parts(values, masking, ("insertion", "deletion"), curve_masking=masking)
     ]
-    table = summarize(tmp_path, parts).tables["maskings"]
+    table = summarize(tmp_path, parts).document.tables["maskings"]
     assert [table.rows[row][0] for row, _ in table.bold_cells] == ["steady"]
     assert len(table.underlined_cells) == n_ties
     assert [record["n"] for record in table.records] == [n_images] * 2
@@ -237,9 +239,9 @@ def make_parts_with_control(flat, *args, **labels):
 def test_only_a_method_that_beats_the_controls_is_called_better(tmp_path, flat, winners, sentence):
     summary = summarize(tmp_path, make_parts_with_control(flat))
     assert read_winners(summary) == winners
-    assert sentence in summary.texts["verdict/insertion"]
-    texts = [summary.terminal_text, summary.build_section(0).html]
-    texts += summary.texts.values()
+    assert sentence in summary.document.texts["verdict/insertion"]
+    texts = [summary.document.to_text(), summary.build_section(0).html]
+    texts += summary.document.texts.values()
     assert ("is better than" in " ".join(texts)) == ("is better than" in sentence)
 
 
@@ -251,7 +253,7 @@ def test_the_lead_under_maskings_mentions_unbeaten_controls(tmp_path, flat, is_w
         for masking in ("zero", "blur")
         for part in make_parts_with_control(flat, masking, objectives, curve_masking=masking)
     ]
-    text = summarize(tmp_path, parts).texts["maskings/leads"]
+    text = summarize(tmp_path, parts).document.texts["maskings/leads"]
     assert ("but does not significantly beat all controls" in text) == is_weak
 
 

@@ -14,6 +14,7 @@ from pixel_quorum.attribution.methods.stored_heatmaps import StoredHeatmaps
 from pixel_quorum.core.components import get_component_name
 from pixel_quorum.curves.study import summarize_curves
 from pixel_quorum.errors import UsageError
+from pixel_quorum.runtime.tracking.results import TrackedResults
 from pixel_quorum.studies.base import AggregationOptions
 from tests.support import pets
 from tests.support.commands import run_job_inline
@@ -51,7 +52,7 @@ def summarize(tmp_path, qualities, n_images=30):
 
 def test_a_search_that_wins_only_under_its_own_masking_is_not_ranked_first(tmp_path):
     summary = summarize(tmp_path, QUALITIES)
-    table = summary.tables["maskings"]
+    table = summary.document.tables["maskings"]
     assert table.heads[:5] == ["method", "blur‡", "fog‡", "zero‡", "unseen ↑‡"]
     assert [row[:5] for row in table.rows] == [
         ["cam", "0.700", "0.700", "0.650", "0.700*"],
@@ -59,22 +60,25 @@ def test_a_search_that_wins_only_under_its_own_masking_is_not_ranked_first(tmp_p
         ["control", "0.500", "0.500", "0.500", "0.500"],
     ]
     assert table.records[1]["lead_low"] < 0.05 < table.records[1]["lead_high"] < 0.06
-    leads = summary.texts["maskings/leads"]
+    leads = summary.document.texts["maskings/leads"]
     assert "over search holds only under blur." in leads
     assert "over control holds under every masking." in leads
-    assert leads in summary.terminal_text and leads in summary.build_section(0).html
-    assert summary.build_panels(0)["maskings/quality"].rows == table.records
+    assert leads in summary.document.to_text() and leads in summary.build_section(0).html
+    assert (
+        TrackedResults.collect(summary, 0, is_private=True).tables["maskings/values"]
+        == table.records
+    )
 
 
 def test_the_second_masking_of_a_search_is_marked_and_does_not_rank(tmp_path):
     qualities = QUALITIES | {"robust": {"zero": 0.9, "blur": 0.9, "fog": 0.6}}
-    rows = summarize(tmp_path, qualities).tables["maskings"].rows
+    rows = summarize(tmp_path, qualities).document.tables["maskings"].rows
     assert rows[2][:5] == ["robust", "0.900†", "0.600", "0.900†", "0.600"]
 
 
 def test_the_fill_of_a_heatmap_method_is_not_unseen(tmp_path):
     qualities = {"cam": QUALITIES["cam"], "occlusion": QUALITIES["search"]}
-    rows = summarize(tmp_path, qualities).tables["maskings"].rows
+    rows = summarize(tmp_path, qualities).document.tables["maskings"].rows
     assert rows[1][:5] == ["Occlusion", "0.600", "0.700", "0.950†", "0.650"]
 
 
@@ -95,7 +99,9 @@ def test_methods_declare_their_fills(names, maskings):
 
 
 def test_too_few_images_prove_no_lead(tmp_path):
-    assert "holds" not in summarize(tmp_path, QUALITIES, n_images=3).texts["maskings/leads"]
+    assert (
+        "holds" not in summarize(tmp_path, QUALITIES, n_images=3).document.texts["maskings/leads"]
+    )
 
 
 @pytest.mark.thorough

@@ -100,7 +100,7 @@ def test_all_outputs_say_that_an_additive_model_has_no_pair(tmp_path, monkeypatc
     run_job_inline("run", *settings, "tracking=disabled", "out=out")
     page = Path("out/report/index.html").read_text()
     assert "No pair is confirmed in 2 images." in page and page.count('<img class="links"') == 2
-    (example,) = logged[0].build_panels(1)["pairs/images"].rows
+    (example,) = logged[0].document["pairs/images"].build(1)
     assert example["result"] == "No pair is confirmed. 0% of the variance is unexplained."
     run_job_inline("show", "out=out", f"key={example['key']}")
     assert capsys.readouterr().out.count(example["result"]) == 1

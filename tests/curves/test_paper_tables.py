@@ -43,7 +43,7 @@ def write_run(tmp_path, *datasets: str):
 
 def test_paper_table_has_the_configured_rows_and_columns(tmp_path):
     (study,) = registry.summarize_run(SETTINGS | {"out": write_run(tmp_path, "toy").out})
-    table = study.tables["table_1_toys_toy_2024"]
+    table = study.document.tables["table_1_toys_toy_2024"]
     assert list(table.heads) == ["method", "Deletion ↓", "4 %"]
     assert [row[0] for row in table.rows] == ["Grad-CAM", "+ ours"]
     summary = next(
@@ -52,7 +52,7 @@ def test_paper_table_has_the_configured_rows_and_columns(tmp_path):
     assert table.rows[0][1].startswith(f"{summary['auc_probability']:.4f} [")
     assert table.rows[0][1].endswith("(0.0647)") and "(" not in table.rows[1][1]
     assert table.rows[0][2].startswith("1.0000")  # The target is top-1 from half the image on.
-    assert "in parentheses what the paper prints" in study.terminal_text
+    assert "in parentheses what the paper prints" in study.document.to_text()
     (first, _) = csv.DictReader(io.StringIO(table.to_csv()))
     assert float(first["Deletion ↓"]) == summary["auc_probability"]
     assert (first["method"], first["Deletion ↓ published"]) == ("Grad-CAM", "0.0647")
@@ -60,7 +60,7 @@ def test_paper_table_has_the_configured_rows_and_columns(tmp_path):
 
 def test_each_dataset_gets_its_own_columns(tmp_path):
     (study,) = registry.summarize_run(SETTINGS | {"out": write_run(tmp_path, "cub", "celeba").out})
-    table = study.tables["table_1_toys_toy_2024"]
+    table = study.document.tables["table_1_toys_toy_2024"]
     assert set(table.heads) == {"method"} | {
         f"{name} {column['head']}"
         for name in ("cub", "celeba")

@@ -89,13 +89,13 @@ def test_published_numbers_appear_in_terminal_report_and_csv(tmp_path):
     ]
     parts.append(([make_curve_row("a", "g", "gradcam", target=3)], make_provenance("g", "gradcam")))
     (study,) = registry.summarize_run(SETTINGS | {"out": write_parts(tmp_path, *parts).out})
-    head, _, *lines = study.terminal_text.splitlines()
+    head, _, *lines = study.document.to_text().splitlines()
     assert head.split("  ")[0] == "method" and head.count("published") == 2
     (line, _) = (line for line in lines if line.startswith("moxi "))
     assert "0.5752" in line and "0.1054" in line
     (line,) = (line for line in lines if line.startswith("moxi, published"))
     assert line.split()[2:] == ["0.2430", "0.3519", "0.3984", "0.4513", "-"]
-    assert study.terminal_text.endswith("published: ICLR 2024, Tables 1 and 2")
+    assert study.document.to_text().endswith("published: ICLR 2024, Tables 1 and 2")
     html = study.build_section(0).html
     assert "<th>published" in html and "<td>0.1054" in html and "<td>0.4513" in html
     assert "Published: ICLR 2024, Tables 1 and 2." in html
@@ -127,7 +127,7 @@ def test_outputs_omit_published_columns_without_published_numbers(tmp_path):
     out = write_parts(tmp_path, ([make_curve_row("a", "f")], make_provenance("f"))).out
     (study,) = registry.summarize_run(SETTINGS | {"out": out})
     html = study.build_section(0).html
-    assert "ublished" not in study.terminal_text + html + str(study.rows)
+    assert "ublished" not in study.document.to_text() + html + str(study.rows)
 
 
 def test_several_sources_are_listed_with_their_methods(tmp_path):
@@ -139,7 +139,7 @@ def test_several_sources_are_listed_with_their_methods(tmp_path):
         for m, source in (("moxi", "A, Table 1"), ("rise", "B, Table 2"))
     ]
     (study,) = registry.summarize_run(SETTINGS | {"out": write_parts(tmp_path, *parts).out})
-    assert study.terminal_text.endswith("published: A, Table 1 (moxi); B, Table 2 (rise)")
+    assert study.document.to_text().endswith("published: A, Table 1 (moxi); B, Table 2 (rise)")
 
 
 @pytest.mark.thorough

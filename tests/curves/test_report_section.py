@@ -73,13 +73,13 @@ def test_each_curve_of_the_main_table_has_a_chart_of_its_own(summary):
 
 
 def test_trackers_get_charts_for_each_metric_and_keep_their_keys(summary):
-    charts = {chart.key: chart for chart in summary.charts}
+    charts = {chart.key.removeprefix("curves/"): chart for chart in summary.document.charts}
     assert len(charts) == 8 and {"insertion/top1", "insertion_2/top1"} <= charts.keys()
-    for chart in (chart for chart in summary.charts if chart.quantity == "probability"):
+    for chart in (chart for chart in summary.document.charts if chart.quantity == "probability"):
         heights = {chart.legend[title]: band.mean_G[1] for title, band in chart.lines.items()}
         scale = get_scale(chart.title)
         assert heights == pytest.approx({NAMES[x]: HEIGHTS[x] * scale for x in NAMES})
-    lines = {title for chart in summary.charts for title in chart.lines}
+    lines = {title for chart in summary.document.charts for title in chart.lines}
     assert lines == {method + metric for method in NODES for metric in ("", ", pixel_steps")}
 
 
@@ -118,7 +118,7 @@ def test_every_control_has_its_mean_under_every_metric(summary):
 
 
 def test_a_table_for_papers_names_its_rows_in_the_readers_words(summary):
-    files = summary.tables["results"].to_all_formats()
+    files = summary.document.tables["results"].to_all_formats()
     assert "gradcam" in files["csv"]
     for text in (files["md"], files["tex"]):
         assert "Grad-CAM" in text
@@ -127,7 +127,7 @@ def test_a_table_for_papers_names_its_rows_in_the_readers_words(summary):
 
 def test_the_markdown_file_of_comparisons_keeps_its_columns(summary):
     headings = "objective | measure | verdict | difference | better/worse | dz |"
-    assert headings in summary.tables["comparisons"].to_all_formats()["md"]
+    assert headings in summary.document.tables["comparisons"].to_all_formats()["md"]
 
 
 def test_a_report_without_curves_says_nothing_about_curves(tmp_path):

@@ -53,7 +53,7 @@ def summarize(out, *parts, **options):
 
 
 def read_columns(summary):
-    records = summary.tables["results"].records
+    records = summary.document.tables["results"].records
     return {
         heading: {record["method"]: round(record[heading], 3) for record in records}
         for heading in records[0]
@@ -78,12 +78,12 @@ def test_each_folder_of_masks_has_a_column_in_every_output(tmp_path, names, head
     ]
     summary = summarize(tmp_path, *parts)
     assert read_columns(summary) == dict(zip(headings, values.values(), strict=True))
-    assert len(set(summary.tables["results"].for_paper.heads)) == 4
+    assert len(set(summary.document.tables["results"].for_paper.heads)) == 4
     assert len({row["title"] for row in summary.rows}) == 4
     assert len([name for name in summary.numbers if name.endswith("/mask_energy")]) == 4
-    assert len([name for name in summary.texts if name.startswith("verdict/")]) == 2
-    assert len(summary.tables["results"].for_paper.bold_cells) == 2
-    first = min(summary.tables["paper"].rows)
+    assert len([name for name in summary.document.texts if name.startswith("verdict/")]) == 2
+    assert len(summary.document.tables["results"].for_paper.bold_cells) == 2
+    first = min(summary.document.tables["paper"].rows)
     assert sorted(cell[:3] for cell in first[1:]) == ["0.1", "0.8"]
     run = summary.run
     assert len(match_rows(run, run).indices_P) == 12
@@ -108,10 +108,10 @@ def test_the_name_of_a_metric_does_not_decide_its_kind(tmp_path, name):
     for summary in (function, masks):
         ((heading, column),) = read_columns(summary).items()
         assert heading.startswith(name) and column == {"a": 0.1}
-        assert summary.tables["results"].for_paper.heads[1].split()[0] == name
-        assert "Hidden pixels" not in summary.texts["results/protocol"]
-    assert "Add `controls`" not in function.terminal_text
-    assert "Add `controls`" in masks.terminal_text
+        assert summary.document.tables["results"].for_paper.heads[1].split()[0] == name
+        assert "Hidden pixels" not in summary.document.texts["results/protocol"]
+    assert "Add `controls`" not in function.document.to_text()
+    assert "Add `controls`" in masks.document.to_text()
 
 
 @pytest.mark.parametrize("points", [None, 4])
@@ -126,7 +126,9 @@ def test_the_default_metric_has_the_tables_of_its_preset(tmp_path, points):
             for method, value in {"a": 0.1, "b": 0.2}.items()
         ]
         summary = summarize(tmp_path / str(name), *parts)
-        tables.append({name: table.to_all_formats() for name, table in summary.tables.items()})
+        tables.append(
+            {name: table.to_all_formats() for name, table in summary.document.tables.items()}
+        )
     assert tables[0] == tables[1]
 
 
@@ -148,14 +150,16 @@ def test_every_caption_names_the_model_the_target_and_the_images(tmp_path, subse
     ]
     summary = summarize(tmp_path, *parts, subset=subset)
     stated = []
-    for name, table in summary.tables.items():
+    for name, table in summary.document.tables.items():
         for extension in ("tex", "md"):
             pattern = f"Results for timm, explaining (.*?), on {images}"
             (target,) = re.findall(pattern, table.to_all_formats()[extension])
         if name.startswith("results"):
             stated.append(target)
             assert f"explaining {target}, on {images}" in summary.build_section(0).html
-            assert all(text in summary.texts[f"{name}/protocol"] for text in (target, images))
+            assert all(
+                text in summary.document.texts[f"{name}/protocol"] for text in (target, images)
+            )
     assert stated == list(targets.values())
 
 

@@ -100,30 +100,33 @@ def test_the_finding_equals_a_plain_computation_and_names_what_it_leaves_out(tmp
     assert [group["saving"] for group in groups] == pytest.approx(thirds)
 
     assert study.numbers[f"{objective}/moxi/interaction_saving"] == overall["saving"]
-    assert study.tables["interactions"].records[0]["saving_low"] == bounds[0]
-    for text in (unwrap(study.terminal_text), study.texts["interactions/findings"]):
+    assert study.document.tables["interactions"].records[0]["saving_low"] == bounds[0]
+    for text in (unwrap(study.document.to_text()), study.document.texts["interactions/findings"]):
         assert f"saves {overall['saving']:.1f} [{bounds[0]:.1f}, {bounds[1]:.1f}] patches" in text
         assert "leaves out 4 images that the first patch decides, 3 images whose blank" in text
-    (chart,) = (x for x in study.charts if x.name == f"{objective}_interactions")
+    (chart,) = (x for x in study.document.charts if x.name == f"{objective}_interactions")
     shares = [[np.mean(x_n <= 49 * x) for x in chart.x_G] for x_n in counted.T]
     np.testing.assert_allclose([band.mean_G for band in chart.lines.values()], shares)
 
 
 def test_only_a_finding_on_interactions_replaces_the_headline(tmp_path):
-    assert summarize(tmp_path / "a", make_part(draw_pairs(5))).terminal_text_has_answer
+    assert (
+        "interactions/findings"
+        in summarize(tmp_path / "a", make_part(draw_pairs(5))).document.texts
+    )
     heatmap = (
         [make_curve_row("0", "f", "rise")],
         make_provenance("f", "rise", methods={"rise": RISE}),
     )
-    assert not summarize(tmp_path / "b", heatmap).terminal_text_has_answer
+    assert "interactions/findings" not in summarize(tmp_path / "b", heatmap).document.texts
 
 
 def test_three_failed_searches_neither_make_nor_move_the_finding(tmp_path):
     ties = summarize(tmp_path / "a", make_part([(4, 4)] * 37 + [(2, 49)] * 3))
     gains = summarize(tmp_path / "b", make_part([(4, 6)] * 37 + [(49, 2)] * 3))
-    assert "differ on too few images to estimate" in unwrap(ties.terminal_text)
-    assert "saves 2.0 [2.0, 2.0]" in unwrap(gains.terminal_text)
-    assert "Three images" not in unwrap(ties.terminal_text + gains.terminal_text)
+    assert "differ on too few images to estimate" in unwrap(ties.document.to_text())
+    assert "saves 2.0 [2.0, 2.0]" in unwrap(gains.document.to_text())
+    assert "Three images" not in unwrap(ties.document.to_text() + gains.document.to_text())
 
 
 @pytest.mark.parametrize(
@@ -136,13 +139,13 @@ def test_three_failed_searches_neither_make_nor_move_the_finding(tmp_path):
     ],
 )
 def test_rows_that_give_no_quotable_finding_say_so(tmp_path, pairs, phrase):
-    assert phrase in unwrap(summarize(tmp_path, make_part(pairs)).terminal_text)
+    assert phrase in unwrap(summarize(tmp_path, make_part(pairs)).document.to_text())
 
 
 def test_the_table_says_why_a_saving_has_no_interval(tmp_path):
     few, many = (summarize(tmp_path / str(n), make_part([(2, 5)] * n)) for n in (3, 60))
-    assert "too few images" in few.tables["interactions"].note
-    assert not many.tables["interactions"].note
+    assert "too few images" in few.document.tables["interactions"].note
+    assert not many.document.tables["interactions"].note
 
 
 def test_a_planted_group_is_found_with_intervals_for_all_groups_together(tmp_path):
@@ -150,11 +153,11 @@ def test_a_planted_group_is_found_with_intervals_for_all_groups_together(tmp_pat
     pairs = [(9, 9 + int(noise) + 6 * (i >= 24)) for i, noise in enumerate(noise_n)]
     part = make_part(pairs, change=lambda i: {"label": 1 + (i >= 24)})
     study = summarize(tmp_path, part, by="correct")
-    _, wrong, correct = study.tables["interactions"].records
+    _, wrong, correct = study.document.tables["interactions"].records
     assert (wrong["group"], wrong["verdict"], correct["saving"]) == ("wrong", "better", 0)
     bounds = correct["saving_low"], correct["saving_high"]
     assert bounds == pytest.approx(compute_tukey_interval(noise_n[:24], 0.975))
-    assert "wrong" in study.terminal_text.partition("Interactions")[2]
+    assert "wrong" in study.document.to_text().partition("Interactions")[2]
 
 
 def test_an_order_is_stated_once_and_not_for_a_model_that_has_not_searched(tmp_path):
@@ -196,7 +199,7 @@ def test_a_sweep_prints_the_saving_of_each_cell(tmp_path):
         for name, n in (("zero", 5), ("blur", 9))
     ]
     cells = [CellRecord({"masking": name}, {"moxi": name}) for name in ("zero", "blur")]
-    text = summarize(tmp_path, *parts, cells=cells).terminal_text.partition("Interactions")[2]
+    text = summarize(tmp_path, *parts, cells=cells).document.to_text().partition("Interactions")[2]
     savings = {
         name: next(unwrap(part) for part in text.split("\n  ") if name in part)
         for name in ("zero", "blur")

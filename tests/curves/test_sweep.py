@@ -10,6 +10,7 @@ import pyarrow.parquet as pq
 import pytest
 import torch
 
+from pixel_quorum.analysis.report.document import Output
 from pixel_quorum.api import load_comparison
 from pixel_quorum.core.system.csv_text import parse_csv
 from pixel_quorum.jobs import run
@@ -56,8 +57,8 @@ def test_one_report_has_all_checkpoints_and_names_the_failed_cell(capsys, monkey
     headings = [failure, ">Methods by cells<", ">Differences from a.pth<", ">Methods by masking<"]
     assert sorted(headings, key=page.index) == headings
     (summary,) = logged
-    assert list(summary.build_panels(0))[:2] == ["cells/methods", "models/methods"]
-    assert "holds in all cells" in summary.texts["cells/verdict"]
+    assert {"cells", "models"} <= summary.document.select(Output.TRACKER).keys()
+    assert "holds in all cells" in summary.document.texts["cells/verdict"]
     assert repr(load_comparison("out")) in output
 
     files = parse_csv(Path("out/tables/files.csv").read_text())
@@ -108,7 +109,7 @@ def test_the_notes_of_a_sweep_reach_every_output(capsys, monkeypatch):
     outputs = [
         " ".join(capsys.readouterr().out.split()),
         Path("out/report/index.html").read_text(),
-        logged[0].texts["notes/verdict"],
+        logged[0].document.texts["notes/verdict"],
         " ".join(load_comparison("out").notes),
     ]
     for output in outputs:
@@ -142,8 +143,8 @@ def test_the_deviation_between_swept_seeds_is_that_of_the_raw_rows(capsys, monke
         assert all(f"{stdev(means):.3f}" in text for text in texts)
     deviations = [float(record["sd"]) for record in records]
     assert load_comparison("out").seeds["sd"].to_pylist() == pytest.approx(deviations)
-    panel = logged[0].build_panels(0)["seeds/table"]
-    assert [row["sd"] for row in panel.rows] == pytest.approx(deviations)
+    panel = logged[0].document.select(Output.TRACKER)["seeds"].table
+    assert [row["sd"] for row in panel.records] == pytest.approx(deviations)
 
 
 def test_each_seed_of_the_data_set_is_averaged_over_its_own_images():

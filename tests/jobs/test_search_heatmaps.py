@@ -216,7 +216,11 @@ def test_the_report_and_the_figures_draw_the_map(monkeypatch):
 
 def test_a_tracker_shows_only_the_patches_that_gain():
     options = AggregationOptions(plugins=["tests"])
-    samples = summarize_curves(open_rows("run", CURVES, "current"), options).build_samples(1)
+    samples = (
+        summarize_curves(open_rows("run", CURVES, "current"), options)
+        .document["summary/images"]
+        .build(1)
+    )
     sample = next(x for x in samples if "moxi" in x["method"] and x["objective"] == "insertion")
     row, *_ = read_rows("run", method="moxi_fast", key=sample["key"], objective="insertion")
     is_bright = sample["order drawn"].max(2) > 50  # Dark pixels range from 23 to 50.

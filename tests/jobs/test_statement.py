@@ -82,7 +82,7 @@ def test_a_sound_run_states_its_facts_in_a_few_lines_without_an_alarm(sound_outp
 def test_every_output_has_the_facts_of_the_terminal(sound_output):
     statement = find_statement(sound_output)
     result = load_comparison("sound")
-    texts = summarize_curves(open_rows("sound", CURVES), AggregationOptions()).texts
+    texts = summarize_curves(open_rows("sound", CURVES), AggregationOptions()).document.texts
     checked = capture("check", "pets", *NETWORK, STATED, "methods=[saliency,occlusion]", "images=2")
     for text in (result.statement, texts["results/statement"], checked):
         assert sorted(re.split("[;\n]", find_statement(text))) == sorted(

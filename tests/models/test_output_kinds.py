@@ -117,7 +117,7 @@ def test_sigmoid_curves_use_independent_class_probability(shard, tmp_path):
         assert row["log_odds"][full] == pytest.approx(float(logits_K[0]), abs=1e-5)
         assert row["probability"][full] == pytest.approx(float(logits_K.sigmoid()[0]), abs=1e-6)
         assert row["prediction"] == int(logits_K.argmax())
-    assert "search" in summarize_rows(tmp_path, result_rows).terminal_text
+    assert "search" in summarize_rows(tmp_path, result_rows).document.to_text()
 
 
 @pytest.mark.thorough
@@ -136,8 +136,8 @@ def test_scalar_curves_hold_raw_output_and_no_probability(shard, tmp_path):
     report = summarize_rows(tmp_path, result_rows)
     assert {summary["n"] for summary in report.rows} == {2}
     assert {summary["method"] for summary in report.rows} == {"search", "chance"}
-    assert "insertion output" in report.terminal_text  # The rest of this heading is wrapped.
-    assert "deletion output AUC" in report.terminal_text
+    assert "insertion output" in report.document.to_text()  # The rest of this heading is wrapped.
+    assert "deletion output AUC" in report.document.to_text()
     assert pa.Table.from_pylist(result_rows)["auc_top1"].null_count == len(result_rows)
 
 

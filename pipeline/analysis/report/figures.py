@@ -12,6 +12,7 @@ from markupsafe import Markup, escape
 
 from ..statistics import Band
 from .content import GroupName
+from .document import Chart
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -71,6 +72,23 @@ def plot_band(panel: Axes, x_G: Any, band: Band, style: Mapping[str, Any], label
     """Plot a mean as a line and its confidence interval as a shaded area."""
     panel.plot(x_G, band.mean_G, lw=1.8, label=label, **style)
     panel.fill_between(x_G, band.low_G, band.high_G, color=style["color"], alpha=0.15, lw=0)
+
+
+def draw_chart(chart: Chart) -> Markup:
+    """Draw a chart of a document as an `<svg>` element that fits a phone."""
+    from matplotlib.figure import Figure
+
+    from .paper import add_legend
+
+    figure = Figure(figsize=(5.2, 3.4), layout="constrained")
+    axes, title = figure.subplots(), chart.title or chart.name
+    axes.set(title=escape_math(title), xlabel=chart.axis, ylabel=chart.quantity)
+    axes.grid(alpha=0.25)
+    names = [GroupName(method=name, variant="", model="") for name in chart.lines]
+    for (name, band), style in zip(chart.lines.items(), assign_line_styles(names), strict=True):
+        plot_band(axes, chart.x_G, band, style, escape_math(chart.legend.get(name, name)))
+    add_legend(figure, axes.get_legend_handles_labels()[0])
+    return render_svg(figure, chart.key, title)
 
 
 def render_svg(figure: Figure, salt: str, title: str) -> Markup:

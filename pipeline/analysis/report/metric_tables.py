@@ -1,13 +1,10 @@
 """Lay out the metrics of a classifier for people."""
 
 from collections.abc import Mapping, Sequence
-from pathlib import Path
-
-from markupsafe import Markup
 
 from ..statistics.class_metrics import METRIC_TITLES, MetricRecord
+from .document import Document, Output, TableBlock
 from .tables import Table, format_interval
-from .templates import render_template
 
 
 def build_metric_table(records: Sequence[MetricRecord]) -> Table:
@@ -32,13 +29,15 @@ def build_metric_comparison(sides: Mapping[str, Sequence[MetricRecord]]) -> Tabl
     return Table(["metric", *sides], rows)
 
 
-def render_metric_comparison(sides: Mapping[str, Sequence[MetricRecord]]) -> Markup:
-    """Render the comparison, and each model's whole table folded. It is empty without models."""
-    return render_template(
-        Path(__file__).with_name("metric_tables.html"),
-        comparison=build_metric_comparison(sides),
-        tables={side: build_metric_table(records) for side, records in sides.items()},
-    )
+def build_metric_blocks(sides: Mapping[str, Sequence[MetricRecord]], outputs: Output) -> Document:
+    """Return the comparison of some models, and for the page the whole table of each."""
+    document = Document(metrics=TableBlock(build_metric_comparison(sides), outputs))
+    for side, records in sides.items():
+        table = build_metric_table(records)
+        document[f"metrics/{side}"] = TableBlock(
+            table, Output.PAGE, heading=f"{table.title}: {side}", is_folded=True
+        )
+    return document
 
 
 def _format(record: MetricRecord, name: str) -> str:

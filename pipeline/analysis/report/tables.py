@@ -1,6 +1,7 @@
 """Format numbers for table cells, and tables as plain text, CSV, Markdown and LaTeX."""
 
 import math
+import textwrap
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import zip_longest
@@ -13,6 +14,7 @@ from .latex import define_substitutes, escape_latex, format_caption
 Record = dict[str, str | float | None]
 """One row of a file for programs, by the names of its columns."""
 MAX_DECIMALS = 6
+TEXT_WIDTH = 100
 
 
 def _format_radius(mean: float, low: float, high: float) -> str:
@@ -107,6 +109,35 @@ def format_text_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> 
     )
 
 
+def format_wide_table(table: Table, n_label_columns: int = 1) -> str:
+    """Lay out a table under its title, and continue below with the columns that do not fit."""
+
+    def format_columns(columns: Sequence[int]) -> str:
+        shown = [*range(n_label_columns), *columns]
+        heads, *rows = ([row[column] for column in shown] for row in (table.heads, *table.rows))
+        return format_text_table(heads, rows)
+
+    blocks = [[n_label_columns]]
+    for column in range(n_label_columns + 1, len(table.heads)):
+        if max(map(len, format_columns([*blocks[-1], column]).splitlines())) > TEXT_WIDTH:
+            blocks.append([])
+        blocks[-1].append(column)
+    body = "\n\n".join(map(format_columns, blocks))
+    return f"{wrap_text(table.title)}\n{body}" if table.title else body
+
+
+def wrap_text(text: str, bullet: str = "") -> str:
+    """Break a paragraph into lines of `TEXT_WIDTH`, but never inside a path or a setting."""
+    return textwrap.fill(
+        text,
+        TEXT_WIDTH,
+        initial_indent=bullet,
+        subsequent_indent=" " * len(bullet),
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+
+
 def _split_lines(cells: Sequence[str]) -> list[Sequence[str]]:
     """Turn a row into one row for each line of its tallest cell."""
     return list(zip_longest(*(cell.split("\n") for cell in cells), fillvalue=""))
@@ -152,6 +183,11 @@ class Table:
         """Return the title and the aligned columns, for the terminal."""
         body = format_text_table(self.heads, self.rows)
         return f"{self.title}\n{body}" if self.title else body
+
+    def list_display_records(self) -> list[dict[str, str]]:
+        """Return the formatted cells by their headings, each in one line."""
+        heads, *rows = ([x.replace("\n", " ") for x in row] for row in (self.heads, *self.rows))
+        return [dict(zip(heads, row, strict=True)) for row in rows]
 
     def to_csv(self) -> str:
         """Return the records, or else the formatted cells, as CSV with a header line."""

@@ -4,10 +4,25 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import numpy as np
 from markupsafe import Markup
+
+from .document import Document
+from .encoding import encode_rgb_image
+from .figures import draw_chart
 
 if TYPE_CHECKING:
     import jinja2
+
+MAX_TABLE_ROWS = 200
+"""The page shows only this many rows of a table that has files."""
+MAX_PICTURES = 24
+
+
+def render_document(document: Document, headline: str = "") -> Markup:
+    """Render all blocks that the page shows, for a section that needs no template of its own."""
+    template = Path(__file__).with_name("document.html")
+    return render_template(template, document=document, headline=headline)
 
 
 def render_template(template: Path, **values: Any) -> Markup:
@@ -23,6 +38,16 @@ def _build_environment(folder: Path) -> jinja2.Environment:
     import jinja2  # Workers import this module too, but they never render a page.
 
     loader = jinja2.FileSystemLoader([folder, Path(__file__).parent])
-    return jinja2.Environment(
+    environment = jinja2.Environment(
         loader=loader, autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True
     )
+    limits = {"MAX_TABLE_ROWS": MAX_TABLE_ROWS, "MAX_PICTURES": MAX_PICTURES}
+    environment.globals.update(limits, draw_chart=draw_chart, encode_picture=_encode_picture)
+    return environment
+
+
+def _encode_picture(value: object) -> str:
+    """Return the data URI of a value in a row of `Pictures`, or "" if it is no picture."""
+    if isinstance(value, np.ndarray):
+        return encode_rgb_image(value / 255)
+    return value if isinstance(value, str) and value.startswith("data:image/") else ""

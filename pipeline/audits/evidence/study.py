@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
+from ...analysis.report.document import Document, Output, Pictures, TableBlock, Text
 from ...analysis.report.tables import Table, format_image_count, format_interval, format_number
 from ...core.storage import RunDir
 from ...studies.base import AggregationOptions, Study, StudySummary
@@ -36,23 +37,28 @@ def summarize_audit(run: RunDir, options: AggregationOptions) -> StudySummary:
         # The mistakes were chosen first, so the accuracy of these images says nothing.
         unknown = dict.fromkeys(("accuracy", "accuracy_low", "accuracy_high"), math.nan)
         summaries = [{**summary, **unknown} for summary in summaries]
+    document = Document(audit=TableBlock(_build_table(summaries), Output.FILES))
+    if (maps := _build_map_table(aggregate)).rows:
+        document["evidence_maps"] = TableBlock(maps, Output.FILES)
+    for summary in summaries:
+        title, text = summary["title"], _format_text(summary, with_title=len(summaries) > 1)
+        document[f"{title}/results"] = Text(text, Output.TERMINAL, is_wrapped=False)
+        document[f"{title}/headline"] = Text(format_headline(summary), Output.TRACKER)
+    document["audit/images"] = Pictures(
+        partial(build_tracker_samples, run, aggregate, options.plugins)
+    )
     return StudySummary(
         run=run,
         name="audit",
         rows=summaries,
-        terminal_text="\n\n".join(
-            _format_text(summary, with_title=len(summaries) > 1) for summary in summaries
-        ),
-        tables={"audit": _build_table(summaries), **_build_map_tables(aggregate)},
+        document=document,
         build_section=partial(build_section, run, aggregate, options.plugins),
-        build_samples=partial(build_tracker_samples, run, aggregate, options.plugins),
         numbers={
             f"{summary['title']}/{column}": summary[column]
             for summary in summaries
             for column in TRACKED_COLUMNS
             if not math.isnan(summary[column])
         },
-        texts={f"{summary['title']}/headline": format_headline(summary) for summary in summaries},
         results=aggregate,
     )
 
@@ -86,7 +92,7 @@ def _build_table(summaries: list[Summary]) -> Table:
     return Table(headings, rows)
 
 
-def _build_map_tables(aggregate: AuditAggregate) -> dict[str, Table]:
+def _build_map_table(aggregate: AuditAggregate) -> Table:
     """Tabulate how often each patch is in each class's evidence, for tables/evidence_maps."""
     headings = ["audit", "class", "images", "with evidence", "peak", "frequency of each patch"]
     rows = [
@@ -99,7 +105,7 @@ def _build_map_tables(aggregate: AuditAggregate) -> dict[str, Table]:
         for fingerprint, class_maps in aggregate.class_maps.items()
         for class_map in class_maps
     ]
-    return {"evidence_maps": Table(headings, rows)} if rows else {}
+    return Table(headings, rows)
 
 
 STUDY = Study(

@@ -1,12 +1,12 @@
 """Summarise the findings of a run. Other packages reach this through `STUDY`."""
 
-import textwrap
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from ...analysis.report.tables import Table
+from ...analysis.report.document import Document, Output, Pictures, TableBlock, Text
+from ...analysis.report.tables import wrap_text
 from ...analysis.statistics.summary_files import build_typed_table
 from ...core.storage import RunDir
 from ...studies.base import AggregationOptions, Study, StudySummary
@@ -17,7 +17,6 @@ from .results import StoredFindings, load_findings
 from .rows import EVIDENCE
 
 MAX_PRINTED_CLASSES = 20
-TEXT_WIDTH = 100
 SUSPECTS_TITLE = (
     "A guess at concepts that may be shortcuts: they give the class alone, but do little beside "
     "another object"
@@ -30,24 +29,16 @@ def summarise_findings(run: RunDir, options: AggregationOptions) -> StudySummary
     The rows become findings.parquet. All contexts and concepts become concepts.parquet.
     """
     stored = load_findings(run, options)
-    all_tables = {
-        "findings": tables.build_cue_table(stored),
-        "context": tables.build_context_table(stored),
-        "concepts": tables.build_concept_table(stored, stored.parts, "The concepts of each class"),
-        "outside": tables.build_outside_table(stored, options.confidence),
-    }
-    concept_records = [*all_tables["context"].records, *all_tables["concepts"].records]
+    document = _build_document(stored, options.confidence)
+    concept_records = [x for name in ("context", "concepts") for x in document.tables[name].records]
     return StudySummary(
         run=run,
         name="findings",
         rows=[tables.build_record(stored, finding) for finding in stored.findings],
-        terminal_text=_format_terminal_text(stored, all_tables),
-        tables=all_tables,
+        document=document,
         extra_files={"concepts": build_typed_table(concept_records) if concept_records else None},
         numbers={"findings/count": len(stored.findings)} if stored.coverage else {},
-        texts={"findings/verdict": str(stored)},
-        build_section=partial(build_section, run, stored, options.confidence),
-        build_samples=partial(build_tracker_samples, stored),
+        build_section=partial(build_section, run, stored, document, options.confidence),
         linked_images=list_linked_images(stored),
         results=stored,
     )
@@ -59,25 +50,48 @@ def is_larger_better(
     """Return None, because no column of this study measures the quality of a method."""
 
 
-def _format_terminal_text(stored: StoredFindings, all_tables: Mapping[str, Table]) -> str:
-    """Format a shortcut search for the terminal: its conclusion, its tables and its limitations."""
-    wrap = partial(textwrap.fill, width=TEXT_WIDTH, break_long_words=False, break_on_hyphens=False)
-    paragraphs = [stored.verdict]
-    if all_tables["findings"].rows:
-        paragraphs += [all_tables["findings"].to_text(), tables.CUE_LEGEND]
-    paragraphs += [wrap(f"{finding.id}: {stored.describe(finding)}") for finding in stored.findings]
-    if context_rows := all_tables["context"].rows:
-        text = replace(all_tables["context"], rows=context_rows[:MAX_PRINTED_CLASSES]).to_text()
-        if n_more := len(context_rows[MAX_PRINTED_CLASSES:]):
-            text += f"\n... and {n_more} more classes"
-        paragraphs.append(f"{text}\n{wrap(tables.describe_context_table(stored))}")
-    if stored.suspects:
-        table = tables.build_concept_table(stored, stored.suspects, wrap(SUSPECTS_TITLE))
-        legend = [f"{test}: {explanation}" for test, explanation in TEST_EXPLANATIONS.items()]
-        legend.append("Each number is the rate of the class minus the rate for the control.")
-        paragraphs += [table.to_text(), "\n".join(map(wrap, legend))]
-    paragraphs += map(wrap, stored.coverage)
-    return "\n\n".join(paragraphs)
+def _build_document(stored: StoredFindings, confidence: float) -> Document:
+    """Return the conclusion of a shortcut search, its tables, its pictures and its limitations."""
+    cues, context = tables.build_cue_table(stored), tables.build_context_table(stored)
+    concepts = tables.build_concept_table(stored, stored.parts, "The concepts of each class")
+    outside = tables.build_outside_table(stored, confidence)
+    explanation = tables.describe_context_table(stored)
+    legend = [f"{test}: {text}" for test, text in TEST_EXPLANATIONS.items()]
+    legend.append("Each number is the rate of the class minus the rate for the control.")
+    suspects = tables.build_concept_table(stored, stored.suspects, wrap_text(SUSPECTS_TITLE))
+    n_more = len(context.rows[MAX_PRINTED_CLASSES:])
+    shown_context = replace(
+        context,
+        rows=context.rows[:MAX_PRINTED_CLASSES],
+        note=f"... and {n_more} more classes. " * bool(n_more) + explanation,
+    )
+    stored_and_shown = Output.FILES | Output.PAGE
+    return Document(
+        {
+            "verdict": Text(stored.verdict, Output.TERMINAL, is_wrapped=False),
+            "findings": TableBlock(cues, Output.TERMINAL | Output.FILES),
+            "cues": Text(tables.CUE_LEGEND * bool(cues.rows), Output.TERMINAL, is_wrapped=False),
+            **{
+                f"finding/{x.id}": Text(f"{x.id}: {stored.describe(x)}", Output.TERMINAL)
+                for x in stored.findings
+            },
+            "context": TableBlock(
+                replace(context, note=explanation), stored_and_shown, heading=context.title
+            ),
+            "context/first": TableBlock(shown_context, Output.TERMINAL),
+            "concepts": TableBlock(concepts, Output.FILES),
+            "suspects": TableBlock(suspects, Output.TERMINAL),
+            "tests": Text("\n".join(legend) * bool(stored.suspects), Output.TERMINAL),
+            "outside": TableBlock(outside, stored_and_shown, heading=outside.title, is_folded=True),
+            "coverage": Text(
+                "\n".join(stored.coverage),
+                Output.SCREENS,
+                heading="What was looked for, and what could have been missed",
+            ),
+            "findings/verdict": Text(str(stored), Output.TRACKER),
+            "findings/images": Pictures(partial(build_tracker_samples, stored)),
+        }
+    )
 
 
 STUDY = Study(

@@ -2,16 +2,15 @@
 
 import json
 import logging
-import textwrap
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
-from pathlib import Path
 from typing import Literal, NamedTuple, Self
 
 from ...analysis.report import Section, page
-from ...analysis.report.metric_tables import build_metric_comparison, render_metric_comparison
+from ...analysis.report.document import Document, Output, Pictures, TableBlock, Text
+from ...analysis.report.metric_tables import build_metric_blocks
 from ...analysis.report.tables import Table
-from ...analysis.report.templates import render_template
+from ...analysis.report.templates import render_document
 from ...analysis.statistics.class_metrics import MetricRecord
 from ...core.storage import Storage
 
@@ -20,7 +19,6 @@ logger = logging.getLogger(__name__)
 RESULT_FILE = "repair.json"
 REPAIRS_DIRECTORY = "repairs"
 """The folder of a run directory in which repairs are numbered from 1."""
-TEXT_WIDTH = 100
 MAX_PRINTED_RATES = 6
 Estimate = Sequence[float]
 """A value, followed by the lower and the upper bound of its confidence interval."""
@@ -79,9 +77,25 @@ class Topic:
     measurements: Sequence[Measurement] = ()
     examples: Sequence[Example] = ()
 
-    def __str__(self) -> str:
-        table = [self.build_table().to_text()] if self.measurements else []
-        return "\n".join([self.heading, textwrap.fill(self.text, TEXT_WIDTH), *table])
+    def build_blocks(self, name: str) -> Document:
+        """Return the text, the examples and the table, under names that begin with `name`."""
+        pictures = [
+            row
+            for x in self.examples
+            for row in (
+                {
+                    "an edited image": x.edited,
+                    "before": f"before: {x.before}",
+                    "after": f"after: {x.after}",
+                },
+                {"the control of that image": x.control, "caption": "its control"},
+            )
+        ]
+        document = Document({f"{name}/text": Text(self.text, Output.SCREENS, heading=self.heading)})
+        if pictures:
+            document[f"{name}/examples"] = Pictures(lambda _: pictures, Output.PAGE)
+        document[f"{name}/rates"] = TableBlock(self.build_table(), Output.SCREENS)
+        return document
 
     def build_table(self) -> Table:
         """Return a table with one row for each measurement, in percent."""
@@ -157,9 +171,19 @@ class RepairResult:
     metrics: Mapping[str, Sequence[MetricRecord]] = field(default_factory=dict)
 
     def __str__(self) -> str:
-        legend = [textwrap.fill(self.legend, TEXT_WIDTH)] if self.topics else []
-        metrics = [build_metric_comparison(self.metrics).to_text()] if self.metrics else []
-        return "\n\n".join(["\n".join(self.summary), *metrics, *map(str, self.topics), *legend])
+        return "\n\n".join(
+            filter(None, ["\n".join(self.summary), self._build_document().to_text()])
+        )
+
+    def _build_document(self) -> Document:
+        """Return what follows the first sentence of the summary."""
+        document = Document(summary=Text("\n".join(self.summary[1:]), Output.PAGE))
+        if self.topics:
+            document["legend"] = Text(self.legend, Output.SCREENS, style="quiet")
+        document |= build_metric_blocks(self.metrics, Output.SCREENS)
+        for number, topic in enumerate(self.topics):
+            document |= topic.build_blocks(f"topic {number}")
+        return document
 
     def format_screen(self) -> str:
         """Return the summary, and the accuracy and the recalls that have changed most."""
@@ -249,11 +273,7 @@ class RepairResult:
         Returns:
             The path or URL of the page.
         """
-        html = render_template(
-            Path(__file__).with_name("section.html"),
-            result=self,
-            metrics=render_metric_comparison(self.metrics),
-        )
+        html = render_document(self._build_document(), self.summary[0])
         return page.write_report(
             Storage(self.directory),
             [Section(html=html, models=[self.model], datasets=[self.dataset])],

@@ -7,10 +7,10 @@ from typing import Any
 import numpy as np
 from scipy.special import expit, logit
 
+from ...analysis.report.document import TableBlock, build_record_block
 from ...analysis.statistics.class_metrics import N_CALIBRATION_BINS
 from ...analysis.statistics.classifications import DEFAULT_THRESHOLD, BinaryTask
 from ...analysis.statistics.units import ImageName
-from ...studies.base.summary import Panel
 from ..findings.editing.tiles import decode_tile
 from .results import Verdict
 from .thresholds import round_probability
@@ -51,8 +51,8 @@ def build_chart_data(verdict: Verdict, draw: DrawImage, n_tiles: int) -> dict[st
     }
 
 
-def build_wandb_panels(verdict: Verdict, draw: DrawImage, n_tiles: int) -> dict[str, Panel]:
-    """Return the report's charts and a table of the misclassified images as W&B panels."""
+def build_tracker_charts(verdict: Verdict) -> dict[str, TableBlock]:
+    """Return the report's charts as tables that W&B draws."""
     shown = set(islice(verdict.class_accuracies, MAX_CURVE_CLASSES))
     matrix = [
         {"Actual": verdict.name_class(x), "Predicted": verdict.name_class(y), "nPredictions": count}
@@ -60,15 +60,11 @@ def build_wandb_panels(verdict: Verdict, draw: DrawImage, n_tiles: int) -> dict[
         if x in shown
     ]
     columns = ("name", "accuracy", "low", "high", "images")
-    panels = {
-        "confusion_matrix": Panel("matrix", matrix[:MAX_TRACKED_CELLS]),
-        "classes": Panel(
-            "bars", [dict(zip(columns, x, strict=True)) for x in _list_class_intervals(verdict)]
-        ),
-        "groups": Panel(
-            "bars", [dict(zip(columns, x, strict=True)) for x in _list_group_intervals(verdict)]
-        ),
-    }
+    blocks = {"confusion_matrix": build_record_block(matrix[:MAX_TRACKED_CELLS], plot="matrix")}
+    bars = {"classes": _list_class_intervals(verdict), "groups": _list_group_intervals(verdict)}
+    for name, intervals in bars.items():
+        records = (dict(zip(columns, interval, strict=True)) for interval in intervals)
+        blocks[name] = build_record_block(records, plot="bars")
     curves = _compute_curves(verdict)
     for name, (x_title, y_title) in {
         "roc": ("false positive rate", "true positive rate"),
@@ -80,7 +76,12 @@ def build_wandb_panels(verdict: Verdict, draw: DrawImage, n_tiles: int) -> dict[
             for entry in curves
             for x, y in entry[name]
         ]
-        panels[name] = Panel("lines", points)
+        blocks[name] = build_record_block(points, plot="lines")
+    return {f"verdict/charts/{name}": block for name, block in blocks.items()}
+
+
+def list_mistakes(verdict: Verdict, draw: DrawImage, n_tiles: int) -> list[dict[str, Any]]:
+    """Return a row for each misclassified image, with a picture in the first `n_tiles` rows."""
     mistakes = ((entry, image) for entry in verdict.confusions for image in entry.images)
     rows = []
     for number, ((label, prediction, _), image) in enumerate(
@@ -93,8 +94,7 @@ def build_wandb_panels(verdict: Verdict, draw: DrawImage, n_tiles: int) -> dict[
             "prediction": verdict.name_class(prediction),
         }
         rows.append(row | ({"image": decode_tile(tile)} if tile else {}))
-    panels["mistakes"] = Panel("table", rows)
-    return {f"verdict/charts/{name}": panel for name, panel in panels.items() if panel.rows}
+    return rows
 
 
 def _iter_confusion_cells(verdict: Verdict) -> Iterator[tuple[int, int, int, list[ImageName]]]:

@@ -7,16 +7,15 @@ whose shortcuts can cost clearly less.
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from math import comb
-from pathlib import Path
 from typing import Any, Self
 
 import numpy as np
 
 from ...analysis.report import Section
+from ...analysis.report.document import Document, Output, TableBlock, Text
 from ...analysis.report.tables import Table
-from ...analysis.report.templates import render_template
+from ...analysis.report.templates import render_document
 from ...analysis.statistics.classifications import Classifications
 from ...analysis.statistics.intervals import Interval
 from ...analysis.statistics.paired_classifications import (
@@ -105,14 +104,25 @@ def choose_checkpoint(
         sentences = ["No checkpoint can be chosen, because they share no labelled image."]
     title = f"The checkpoints, compared on {len(shared):,} labelled images"
     table = Table(list(HEADS), list(map(_format_row, records)), title, records)
+    folders = ", ".join(record["out"] for record in records)
+    remark = f"Differences are in points. Each checkpoint has its own report in {folders}."
+    document = Document(
+        {
+            "doubts": Text("\n".join(sentences[1:]), Output.PAGE),
+            "checkpoints": TableBlock(table, Output.SCREENS | Output.FILES, heading=title),
+            "checkpoints/choice": Text(
+                "\n".join(sentences), Output.TERMINAL | Output.TRACKER, is_wrapped=False
+            ),
+            "remark": Text(remark, Output.PAGE, style="quiet"),
+        }
+    )
+    section = Section(html=render_document(document, sentences[0]), models=[], datasets=[])
     return StudySummary(
         run=run,
         name="checkpoints",
         rows=records,
-        terminal_text="\n".join([table.to_text(), "", *sentences]),
-        tables={"checkpoints": table},
-        texts={"checkpoints/choice": " ".join(sentences)},
-        build_section=partial(_build_section, table, sentences),
+        document=document,
+        build_section=lambda *_: section,
     )
 
 
@@ -185,15 +195,6 @@ def _format_row(record: dict[str, Any]) -> list[str]:
         *(format_share("worst_class"), format_share("worst_group"), str(record["shortcuts"])),
         *(format_share("stress_loss"), record["decision"], "yes" if record["ship"] else ""),
     ]
-
-
-def _build_section(table: Table, sentences: Sequence[str], *_: object) -> Section:
-    template = Path(__file__).with_name("checkpoints.html")
-    return Section(
-        html=render_template(template, checkpoints=table, sentences=sentences),
-        models=[],
-        datasets=[],
-    )
 
 
 def _was_searched(verdict: Verdict) -> bool:

@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 from markupsafe import Markup
 
 from ...analysis.report import Section
+from ...analysis.report.document import Document, LazyBlocks, Output, Pictures, TableBlock, Text
 from ...analysis.report.page import to_script_json
 from ...analysis.report.templates import render_template
 from ...analysis.statistics.class_metrics import METRIC_TITLES
@@ -25,7 +26,7 @@ from ...studies.base import AggregationOptions, StudySummary
 from ..evidence.statistics import AuditAggregate
 from ..findings.editing.tiles import decode_tile, encode_tile
 from ..findings.results import NOT_SEARCHED, StoredFindings
-from .charts import build_chart_data, build_wandb_panels
+from .charts import build_chart_data, build_tracker_charts, list_mistakes
 from .checks import Example, Gallery, Picture, Problem
 from .checks.base import CheckResult
 from .checks.failure_groups import build_group_record
@@ -50,7 +51,6 @@ N_UNFOLDED_STATEMENTS = 2
 N_CELL_TILES, N_FIRST_CELL_TILES = 160, 24
 """The pictures behind the cells of the confusion matrix, and those in the first answer."""
 
-MAX_TABLE_ROWS = 200
 MAX_TRACKED_CLASSES = 100
 
 
@@ -84,18 +84,22 @@ def summarize_verdict(verdict: Verdict, run: RunDir, *, has_gallery: bool) -> St
     """Present a verdict like the summary of a study. Its rows become failure_groups.parquet."""
     statements = [entry for entries in list_answers(verdict).values() for entry in entries]
     numbers = build_tracker_numbers(verdict)
+    document = _build_table_blocks(verdict)
+    document["screen"] = Text(format_screen(verdict), Output.TERMINAL, is_wrapped=False)
+    document |= _build_tracker_texts(verdict)
+    document["verdict/charts"] = LazyBlocks(partial(build_tracker_charts, verdict), Output.TRACKER)
+    draw = partial(_draw_image, verdict)
+    document["verdict/charts/mistakes"] = Pictures(partial(list_mistakes, verdict, draw))
+    samples = partial(_build_tracker_samples, verdict, statements)
+    document["failure_groups/images"] = Pictures(samples)
     return StudySummary(
         run=run,
         name="failure_groups",
         rows=[build_group_record(verdict, group) for group in verdict.failure_groups],
-        terminal_text=format_screen(verdict),
-        tables=build_tables(verdict),
+        document=document,
         numbers=numbers,
         named_numbers={name for name in numbers if name.count("/") > 1},
-        texts=build_tracker_texts(verdict),
         build_section=partial(build_section, verdict, has_gallery),
-        build_samples=partial(_build_tracker_samples, verdict, statements),
-        build_panels=partial(build_wandb_panels, verdict, partial(_draw_image, verdict)),
         linked_images=[
             (verdict.dataset, *image)
             for statement in statements
@@ -119,19 +123,29 @@ def build_tracker_numbers(verdict: Verdict) -> dict[str, float]:
     return {f"verdict/{name}": value for name, value in numbers.items()}
 
 
-def build_tracker_texts(verdict: Verdict) -> dict[str, str]:
+def _build_tracker_texts(verdict: Verdict) -> dict[str, Text]:
     """Return the decision, the status of each check, and the sentences. Lists are JSON."""
-    record = build_decision_record(verdict)
-    texts = {
+    words = {
         "decision": verdict.decision,
-        "problems": json.dumps(record["problems"], ensure_ascii=False),
         **{f"checks/{name}": result.status for name, result in verdict.checks.items()},
+        "requirements": verdict.assessment.requirement_status or "",
+    }
+    sentences = {
+        "problems": json.dumps(build_decision_record(verdict)["problems"], ensure_ascii=False),
         "text": format_verdict(verdict),
         "warnings": "\n".join(list_warnings(verdict)),
     }
-    if status := verdict.assessment.requirement_status:
-        texts["requirements"] = status
-    return {f"verdict/{name}": text for name, text in texts.items()}
+    texts = {f"verdict/{name}": Text(word, Output.ANY_TRACKER) for name, word in words.items()}
+    return texts | {f"verdict/{name}": Text(x, Output.TRACKER) for name, x in sentences.items()}
+
+
+def _build_table_blocks(verdict: Verdict) -> Document:
+    """Return the tables of the files, which the page shows folded."""
+    outputs = Output.FILES | Output.PAGE
+    return Document(
+        (name, TableBlock(x, outputs, heading=f"{x.title} ({len(x.rows)})", is_folded=True))
+        for name, x in build_tables(verdict).items()
+    )
 
 
 def render_verdict_html(
@@ -181,8 +195,7 @@ def render_verdict_html(
         n_unfolded=N_UNFOLDED_STATEMENTS,
         confidence=verdict.confidence,
         out=redact_secrets(verdict.out),
-        tables=build_tables(verdict).values(),
-        max_rows=MAX_TABLE_ROWS,
+        tables=_build_table_blocks(verdict),
     )
 
 

@@ -1,10 +1,10 @@
 """The parts from which the sentences of a verdict are built."""
 
 import shlex
-import textwrap
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from ...analysis.report.tables import wrap_text
 from ...analysis.statistics.intervals import Interval
 from ...analysis.statistics.units import ImageName
 from ...core.system.credentials import redact_secrets
@@ -13,7 +13,6 @@ from ..findings.results import AnyFinding
 from .accuracy import RateEstimate
 from .measurements import Measurements
 
-TEXT_WIDTH = 100
 MAX_LISTED_CLASSES = 5
 MAX_LISTED_ENTRIES = 8
 """The number of error slices, of findings, and of reasons for untested contexts."""
@@ -41,18 +40,6 @@ def format_statement(statement: Statement) -> str:
     """Return a statement as an item of a list in plain text. Its command is not wrapped."""
     command = f"\n      {statement.command}" if statement.command else ""
     return wrap_text(statement.text, "  - ") + command
-
-
-def wrap_text(text: str, bullet: str = "") -> str:
-    """Break a paragraph into lines, but never inside a path or a setting."""
-    return textwrap.fill(
-        text,
-        TEXT_WIDTH,
-        initial_indent=bullet,
-        subsequent_indent=" " * len(bullet),
-        break_long_words=False,
-        break_on_hyphens=False,
-    )
 
 
 def format_repair_command(

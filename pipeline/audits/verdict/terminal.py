@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from itertools import islice
 
-from ...analysis.report.tables import format_text_table
+from ...analysis.report.tables import format_text_table, wrap_text
 from ...core.system.counts import format_count
 from ..findings.coverage import describe_untested_contexts
 from .checks.base import CheckResult, Problem, Status
@@ -11,7 +11,7 @@ from .checks.shortcuts import advise_on_budget
 from .next_steps import list_advice
 from .results import Verdict
 from .sentences import describe_pending_steps, state_headline
-from .statements import format_rate, format_statement, wrap_text
+from .statements import format_rate, format_statement
 
 MAX_PROBLEMS = 5
 MAX_CLASSES = 6

@@ -1,7 +1,6 @@
 """Present a sweep as methods by cells, and as differences between its models."""
 
 import math
-import textwrap
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
@@ -13,7 +12,8 @@ from ...analysis.report.tables import (
     explain_radius,
     format_mean,
     format_number,
-    format_text_table,
+    format_wide_table,
+    wrap_text,
 )
 from ...analysis.statistics.intervals import Estimate
 from ...attribution.methods.pairs.details import SHARES
@@ -28,7 +28,6 @@ from ..analysis.model_differences import ModelComparison
 from ..analysis.summaries import Summary
 from .column_titles import build_column_titles
 
-TEXT_WIDTH = 100
 MAX_LISTED = 3
 MAX_WIDE_CELLS = 5
 """With more cells, a paper's table has each interval below its mean."""
@@ -428,25 +427,3 @@ def _describe_gaps(comparison: ModelComparison, metric_title: str) -> list[str]:
             f"method need values in the first metric, {metric_title}."
         )
     return sentences
-
-
-def format_wide_table(table: Table, n_label_columns: int = 1) -> str:
-    """Lay out a table under its title, and continue below with the columns that do not fit."""
-
-    def format_columns(columns: Sequence[int]) -> str:
-        shown = [*range(n_label_columns), *columns]
-        heads, *rows = ([row[column] for column in shown] for row in (table.heads, *table.rows))
-        return format_text_table(heads, rows)
-
-    blocks = [[n_label_columns]]
-    for column in range(n_label_columns + 1, len(table.heads)):
-        if max(map(len, format_columns([*blocks[-1], column]).splitlines())) > TEXT_WIDTH:
-            blocks.append([])
-        blocks[-1].append(column)
-    body = "\n\n".join(map(format_columns, blocks))
-    return f"{wrap_text(table.title)}\n{body}" if table.title else body
-
-
-def wrap_text(text: str) -> str:
-    """Break a paragraph into lines of `TEXT_WIDTH` columns."""
-    return textwrap.fill(text, TEXT_WIDTH, break_long_words=False, break_on_hyphens=False)

@@ -5,12 +5,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import Any
 
-from ...analysis.report.tables import Table, format_interval
+from ...analysis.report.tables import Table, format_interval, wrap_text
 from ...analysis.statistics.groups import IMAGE_COLUMNS
 from ...core.system.counts import format_count, join_words
 from ..analysis.aggregate import TableAggregate
 from ..analysis.differences import Contrast, Difference, Extreme
-from .cells import ARROWS, OPTIMISED_MARK, SweepView, number_stems, wrap_text
+from .cells import ARROWS, OPTIMISED_MARK, SweepView, number_stems
 from .metric_table import MetricTable, build_metric_tables
 
 SCREEN_ROWS = 12

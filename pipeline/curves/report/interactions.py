@@ -7,13 +7,12 @@ from typing import NamedTuple
 
 import numpy as np
 
-from ...analysis.report.tables import Record, Table, format_interval
+from ...analysis.report.document import Chart
+from ...analysis.report.tables import Record, Table, format_interval, format_wide_table, wrap_text
 from ...analysis.statistics import Band
 from ...core.system.counts import format_count, join_words
-from ...studies.base import Chart
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.savings import Saving, SavingSummary
-from .cells import format_wide_table, wrap_text
 from .differences import ALL_IMAGES, REPORT_ROWS, SCREEN_ROWS
 from .table_columns import TableColumns
 

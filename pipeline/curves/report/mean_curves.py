@@ -9,10 +9,10 @@ from typing import NamedTuple
 import numpy as np
 
 from ...analysis.report.content import ChartLine, CurveChart, MeanCurve, mark_estimates
+from ...analysis.report.document import Chart
 from ...analysis.statistics import Band
 from ...attribution.metrics.direction import is_most_important_first
 from ...inference.game import OBJECTIVES
-from ...studies.base import Chart
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.summaries import GroupSummary
 from .column_titles import CURVE_MEASURE

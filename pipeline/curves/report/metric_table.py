@@ -8,7 +8,14 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import zip_longest
 
-from ...analysis.report.tables import Record, Table, format_mean, format_number
+from ...analysis.report.tables import (
+    Record,
+    Table,
+    format_mean,
+    format_number,
+    format_wide_table,
+    wrap_text,
+)
 from ...attribution.metrics.pixel_steps import PixelSteps
 from ...core.system.counts import format_count, join_words
 from ...core.system.error_messages import end_sentence
@@ -27,10 +34,8 @@ from .cells import (
     UNRANKED_NOTE,
     combine_marks,
     explain_marks,
-    format_wide_table,
     has_one_ranking,
     number_stems,
-    wrap_text,
 )
 from .column_titles import build_column_titles
 
@@ -134,17 +139,6 @@ class MetricTable:
             details["shown_name"] = self.name_method(method)
             records.append(record | {"forwards": method.forwards} | details)
         return records
-
-    def list_display_records(self) -> list[dict[str, str]]:
-        """Return the formatted cells by their headings, for a tracker's table."""
-        table = self._lay_out(is_text=True, wraps_headings=False)
-        rows = [[cell.replace("\n", " ") for cell in row] for row in table.rows]
-        return [dict(zip(table.heads, row, strict=True)) for row in rows]
-
-    def describe_display_records(self) -> str:
-        """Return the legend and the notes of the displayed table."""
-        legend = self._lay_out(is_text=True).title
-        return _join(self.subject, legend, self.describe_controls(), *self.list_notes())
 
     def list_notes(self, *, with_errors: bool = True) -> list[str]:
         """Explain each dash and each mean over fewer images, and count the empty heatmaps."""

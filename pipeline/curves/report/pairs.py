@@ -3,7 +3,7 @@
 import math
 from collections.abc import Iterator, Sequence
 from itertools import islice, pairwise
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow.compute as pc
@@ -13,7 +13,6 @@ from ...analysis.report.gallery import Gallery
 from ...analysis.report.tables import Table, format_interval
 from ...attribution.methods.pairs.details import DISTANCE_BANDS, SHARES, PairDetails
 from ...core.system.counts import format_count
-from ...studies.base.summary import Panel
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.pairs import READ_OBJECTIVE, PairSummary
 from .image_figure import read_segmented_image
@@ -94,14 +93,12 @@ def build_pair_views(
     ]
 
 
-def build_pair_panels(
+def draw_pair_examples(
     aggregate: CurvesAggregate, plugins: Sequence[str], n_images: int
-) -> dict[str, Panel]:
-    """Build a tracker's tables of the summaries, and of at most `n_images` examples of each."""
-    if not aggregate.pairs:
-        return {}
+) -> list[dict[str, Any]]:
+    """Draw at most `n_images` examples of each summary, as the rows of a tracker's table."""
     gallery = Gallery(aggregate.stored_rows.run, aggregate.names, plugins)
-    example_rows = [
+    return [
         {
             "links": (255 * example.picture_HWC).round().astype(np.uint8),
             "method": summary.name.title,
@@ -112,8 +109,6 @@ def build_pair_panels(
         for summary in aggregate.pairs
         for example in islice(_draw_examples(aggregate, summary, gallery), n_images)
     ]
-    panels = {"pairs/summary": Panel("table", build_pair_tables(aggregate)["pairs"].records)}
-    return panels | ({"pairs/images": Panel("table", example_rows)} if example_rows else {})
 
 
 def _format_share(share: float, low: float, high: float) -> str:

@@ -1,10 +1,10 @@
 """Format the main result of an evaluation for the terminal, as `run` and `aggregate` print it."""
 
-from ...analysis.report.tables import Table
+from ...analysis.report.tables import Table, format_wide_table
 from ...core.storage.selections import format_caveats
 from ..analysis.aggregate import CurvesAggregate, TableAggregate
 from ..analysis.curve_sums import HIGHEST_COLUMNS
-from .cells import format_sweep, format_wide_table, has_one_ranking
+from .cells import format_sweep, has_one_ranking
 from .differences import format_differences
 from .edits import format_edits
 from .interactions import format_findings

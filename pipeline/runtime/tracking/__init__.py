@@ -6,7 +6,7 @@ Results are written to disk before they are logged, and a tracking error never f
 
 - `evaluation_run` and `summaries` decide what is logged, and under which run ID.
 - `tracker` opens `wandb_run` or `tensorboard_run`, which implement the `interface`.
-- `private` keeps names away from either.
+- `guarded` keeps names and links away from either, and `results` arranges a document for them.
 - `sync` uploads offline runs later.
 """
 
@@ -19,12 +19,11 @@ from .summaries import (
     log_sweep_cell,
     log_verdict,
 )
-from .tracker import Tracker, check_tracker_available
+from .tracker import check_tracker_available
 from .wandb_session import preserve_wandb_session
 
 __all__ = [
     "EvaluationTracker",
-    "Tracker",
     "check_tracker_available",
     "has_logged_aggregation",
     "log_aggregation",

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import wandb
 
-from ...studies.base import Chart
+from ...analysis.report.document import Chart
 
 logger = logging.getLogger(__name__)
 
@@ -101,14 +101,14 @@ def build_custom_chart(chart: Chart, entity: str | None) -> Any:
     )
 
 
-def build_panel(name: str, kind: str, table: wandb.Table) -> Any:
-    """Show a table in the built-in chart of W&B that suits the `kind` of a `Panel`."""
+def build_panel(name: str, plot: str, table: wandb.Table) -> Any:
+    """Show a table in the built-in chart of W&B that suits the `plot` of its block."""
     title, columns = name.rpartition("/")[2].replace("_", " "), list(map(str, table.columns))
-    if kind == "bars":
+    if plot == "bars":
         return wandb.plot.bar(table, columns[0], columns[1], title=title)
-    if kind == "lines":
+    if plot == "lines":
         return wandb.plot.line(table, columns[0], columns[1], stroke=columns[2], title=title)
-    if kind == "matrix":
+    if plot == "matrix":
         fields = {column: column for column in columns}
         return wandb.plot_table("wandb/confusion_matrix/v1", table, fields, {"title": title})
     return table

@@ -7,13 +7,13 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
 from ...core.storage import RowScope, Storage
-from ...studies.base import get_study_name, load_row_kind
+from ...studies.base import StudySummary, get_study_name, load_row_kind
 from . import metadata, records
+from .guarded import GuardedTracker
 from .options import TrackingOptions
 from .progress import ProgressWatcher
 from .records import RunRecord
 from .tracker import (
-    Tracker,
     check_tracker_available,
     close_without_raising,
     open_tracker,
@@ -29,18 +29,18 @@ ROW_DIRECTORIES = ["results", "audit", "masks"]
 
 @contextmanager
 def track_evaluation(
-    settings: Mapping[str, Any], known_values: Mapping[str, Any] | None = None
+    settings: Mapping[str, Any], known: StudySummary | None = None
 ) -> Iterator[Callable[[Outcome], None]]:
     """Track the evaluation that runs inside this context, unless tracking is disabled.
 
-    The context gives a function to call with the outcome. `known_values` are results that are
-    logged as soon as the run starts.
+    The context gives a function to call with the outcome. The numbers and texts of a `known`
+    study are logged as soon as the run starts.
     """
     if TrackingOptions.from_settings(settings).mode == "disabled":
         yield lambda outcome: None
         return
     check_tracker_available(settings)
-    with EvaluationTracker(settings, known_values) as evaluation_tracker:
+    with EvaluationTracker(settings, known) as evaluation_tracker:
         yield evaluation_tracker.log_outcome
 
 
@@ -51,12 +51,12 @@ class EvaluationTracker:
     computes nothing creates no run. After a tracking error, nothing more is logged.
     """
 
-    def __init__(self, settings: Mapping[str, Any], known_values: Mapping[str, Any] | None = None):
-        self._known_values = known_values
+    def __init__(self, settings: Mapping[str, Any], known: StudySummary | None = None):
+        self._known = known
         self._settings = settings
         self._options = TrackingOptions.from_settings(settings)
         self._has_given_up = False
-        self._tracker: Tracker | None = None
+        self._tracker: GuardedTracker | None = None
         self._artifact_name = ""
         self._watcher: ProgressWatcher | None = None
 
@@ -116,7 +116,7 @@ class EvaluationTracker:
             logger.error("tracking: The tracker does not respond. The run continues without it.")
         self._watcher = None
 
-    def _try_logging(self, log: Callable[[Tracker], None]) -> None:
+    def _try_logging(self, log: Callable[[GuardedTracker], None]) -> None:
         """Call `log` with the tracker, opening it if needed. An error ends all further tracking.
 
         The error is logged as a warning and not raised. Later calls then do nothing.
@@ -126,14 +126,14 @@ class EvaluationTracker:
         try:
             if self._tracker is None:
                 self._tracker = self._open_run()
-                if self._known_values:
-                    self._tracker.numbers(self._known_values)
+                if self._known:
+                    self._tracker.log_conclusions(self._known)
             log(self._tracker)
         except Exception as error:
             self._has_given_up = True
             logger.error("tracking: Tracking has stopped, but results are unaffected: %s", error)
 
-    def _open_run(self) -> Tracker:
+    def _open_run(self) -> GuardedTracker:
         """Start the tracker's run and record it in the run directory.
 
         Online, a resumed evaluation continues its W&B run. W&B cannot merge offline runs with the

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from numbers import Real
 from typing import Any, Protocol
 
-from ...studies.base import StudySummary
+from .results import TrackedResults
 
 
 def drop_empty_values(values: Mapping[str, Any]) -> dict[str, Any]:
@@ -36,8 +36,8 @@ class Tracker(Protocol):
         """
         ...
 
-    def log_study(self, summary: StudySummary, n_samples: int) -> None:
-        """Log the curves, the summary table, sample images and the final values of a study."""
+    def log_results(self, results: TrackedResults) -> None:
+        """Log the charts, the tables, the pictures and the final values of a study."""
         ...
 
     def send_alert(self, title: str, text: str, level: str) -> None:

@@ -75,7 +75,7 @@ def compute_aggregation_id(settings: Mapping[str, Any], summaries: Sequence[Stud
         [
             list(map(dict, summary.rows)),
             dict(summary.numbers),
-            dict(summary.texts),
+            summary.document.texts,
             sorted({stored.weights_hash for stored in summary.run.read_stored_settings()}),
         ]
         for summary in summaries

@@ -15,10 +15,11 @@ from ...core.storage import RunView, Storage
 from ...core.system.credentials import redact_secrets
 from ...studies.base import StudySummary
 from . import metadata, records
+from .guarded import GuardedTracker
 from .options import TrackingOptions
 from .private import select_anonymous_settings
 from .records import RunRecord
-from .tracker import Tracker, close_without_raising, open_tracker
+from .tracker import close_without_raising, open_tracker
 
 logger = logging.getLogger(__name__)
 
@@ -207,7 +208,7 @@ def _open_run(
     record: RunRecord,
     content_id: str,
     config: Mapping[str, Any],
-) -> Iterator[Tracker]:
+) -> Iterator[GuardedTracker]:
     """Open a run for a block. If the block succeeds, record that the run contains `content_id`.
 
     A TensorBoard run is not recorded. If the block raises an exception, the run is closed as failed

@@ -8,13 +8,13 @@ from typing import Any
 import numpy as np
 from torch.utils import tensorboard
 
-from ...analysis.statistics import fill_missing_columns
+from ...analysis.report.document import Chart
 from ...core.storage import Storage
 from ...core.system.markdown_text import escape_markdown
-from ...studies.base import Chart, StudySummary
 from .interface import drop_empty_values
 from .metadata import flatten_settings, format_value
 from .options import TrackingOptions
+from .results import Rows, TrackedResults
 
 PROGRESS_FIELDS = ("done", "in_flight", "share", "forwards_per_s", "failed_rows")
 
@@ -50,19 +50,13 @@ class TensorBoardRun:
         """Log the paths as text, because TensorBoard has no artifacts."""
         self._writer.add_text(f"files/{kind}", "\n\n".join(paths))
 
-    def log_study(self, summary: StudySummary, n_samples: int) -> None:
-        """Log a study's curves as scalars, its table as Markdown, and its images and values."""
-        for chart in summary.charts:
+    def log_results(self, results: TrackedResults) -> None:
+        """Log a study's curves as scalars, its tables as Markdown, and its images and values."""
+        for chart in results.charts.values():
             self._log_chart(chart)
-        if rows := fill_missing_columns(summary.rows):
-            table = _format_markdown(list(rows[0]), [list(row.values()) for row in rows])
-            self._writer.add_text(summary.name, table)
-        for step, sample in enumerate(summary.build_samples(n_samples)):
-            for column, value in sample.items():
-                if isinstance(value, np.ndarray):
-                    tag = f"{sample['key']}/{column}"
-                    self._writer.add_image(tag, value, step, dataformats="HWC")
-        self.numbers({**summary.numbers, **summary.texts})
+        for key, rows in results.tables.items():
+            self._log_table(key, rows)
+        self.numbers(results.values)
 
     def send_alert(self, title: str, text: str, level: str) -> None:
         """Log the alert as text, because TensorBoard cannot send notifications."""
@@ -72,6 +66,20 @@ class TensorBoardRun:
         """Log the final state and flush the event file."""
         self._writer.add_text("state", "failed" if failed else "finished")
         self._writer.close()
+
+    def _log_table(self, key: str, rows: Rows) -> None:
+        """Log the pictures of some rows as images, or rows without pictures as Markdown."""
+        pictures = [
+            (f"{row.get('key', key)}/{column}", value, step)
+            for step, row in enumerate(rows)
+            for column, value in row.items()
+            if isinstance(value, np.ndarray)
+        ]
+        for tag, picture_HWC, step in pictures:
+            self._writer.add_image(tag, picture_HWC, step, dataformats="HWC")
+        if not pictures:
+            cells = [list(row.values()) for row in rows]
+            self._writer.add_text(key, _format_markdown(list(rows[0]), cells))
 
     def _log_chart(self, chart: Chart) -> None:
         """Log each line and its bounds as scalars. Steps are integers, so x is in percent."""

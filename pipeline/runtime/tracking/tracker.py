@@ -10,10 +10,9 @@ from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import format_one_line
 from ...core.system.share_links import hide_links, note_links
 from ...errors import RunError, UsageError
-from .interface import Tracker
-from .linkless import LinklessTracker
+from .guarded import GuardedTracker
 from .options import TrackingOptions
-from .private import PrivateTracker, select_anonymous_settings
+from .private import select_anonymous_settings
 from .progress import has_hanging_watcher
 
 logger = logging.getLogger(__name__)
@@ -59,7 +58,7 @@ def _check_tensorboard(out: str) -> None:
 
 def open_tracker(
     options: TrackingOptions, job: str, run_id: str, config: Mapping[str, Any]
-) -> Tracker:
+) -> GuardedTracker:
     """Start a run in the configured tracker, importing only that tracker's library.
 
     The mode must not be "disabled", and the caller must close the run.
@@ -73,11 +72,11 @@ def open_tracker(
         from .wandb_run import WandbRun as Run
     note_links(repr([config, options.out]))
     config = select_anonymous_settings(config) if options.private else config
-    tracker = LinklessTracker(Run(options, job, run_id, hide_links(redact_secrets(config))))
-    return PrivateTracker(tracker) if options.private else tracker
+    tracker = Run(options, job, run_id, hide_links(redact_secrets(config)))
+    return GuardedTracker(tracker, is_private=options.private)
 
 
-def close_without_raising(tracker: Tracker, *, failed: bool) -> None:
+def close_without_raising(tracker: GuardedTracker, *, failed: bool) -> None:
     """Close a run, and log a warning instead of raising if that fails."""
     try:
         tracker.close(failed=failed)

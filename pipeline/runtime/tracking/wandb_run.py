@@ -15,17 +15,17 @@ from typing import Any, Literal
 import numpy as np
 import wandb
 
-from ...analysis.statistics import fill_missing_columns
+from ...analysis.report.document import Chart
 from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.share_links import hide_links
 from ...errors import RunError
-from ...studies.base import Chart, StudySummary
 from . import charts, records
 from .interface import drop_empty_values
 from .metadata import get_directory_name, resolve_location, sanitize_name
 from .options import TrackingOptions
+from .results import TrackedResults
 from .staged_files import stage_files_in
 from .wandb_session import hide_agent, shut_down_service
 
@@ -130,16 +130,19 @@ class WandbRun:
             }
         self.run.log_artifact(artifact)
 
-    def log_study(self, summary: StudySummary, n_samples: int) -> None:
+    def log_results(self, results: TrackedResults) -> None:
         """Log a study's curves as custom charts and hidden metrics, and its tables and values."""
-        for axis in dict.fromkeys(chart.axis for chart in summary.charts):
-            self._log_curve_points(axis, [chart for chart in summary.charts if chart.axis == axis])
+        for axis in dict.fromkeys(chart.axis for chart in results.charts.values()):
+            self._log_curve_points(axis, [x for x in results.charts.values() if x.axis == axis])
         # The folder of any other run is moved before a later upload.
         is_folder_final = self._is_in_place and not self._is_online
         with stage_files_in(self._run_folder) if is_folder_final else nullcontext():
-            self._log_tables(summary, n_samples)
-        self._log_study_numbers(summary)
-        self.numbers(summary.texts)
+            for key, chart in results.charts.items():
+                self.run.log({key: charts.build_custom_chart(chart, self._entity)})
+            for key, rows in results.tables.items():
+                plot = results.plots.get(key, "")
+                self.run.log({key: charts.build_panel(key, plot, _build_table(rows))})
+        self._log_final_values(results)
 
     def send_alert(self, title: str, text: str, level: str) -> None:
         """Raise a W&B alert, which W&B delivers by email or chat."""
@@ -199,33 +202,14 @@ class WandbRun:
                 ) from None
         shutil.rmtree(self._local_directory, ignore_errors=True)
 
-    def _log_tables(self, summary: StudySummary, n_samples: int) -> None:
-        """Log the charts, rows, sample images and panels of a study, which are all tables."""
-        for chart in summary.charts:
-            custom_chart = charts.build_custom_chart(chart, self._entity)
-            self.run.log({f"curves/{chart.key}": custom_chart})
-        if summary.rows:
-            self.run.log({summary.name: _build_table(fill_missing_columns(summary.rows))})
-        samples = list(summary.build_samples(n_samples)) if n_samples else []
-        if samples:
-            self.run.log({f"{summary.name}/images": _build_table(fill_missing_columns(samples))})
-        panels = {
-            name: charts.build_panel(
-                name, panel.kind, _build_table(fill_missing_columns(panel.rows))
-            )
-            for name, panel in summary.build_panels(n_samples).items()
-        }
-        if panels:
-            self.run.log(panels)
-
-    def _log_study_numbers(self, summary: StudySummary) -> None:
-        """Log a study's final numbers, telling W&B for each whether "min" or "max" is best."""
-        numbers = drop_empty_values(summary.numbers)
-        values = {sanitize_name("key", name): value for name, value in numbers.items()}
+    def _log_final_values(self, results: TrackedResults) -> None:
+        """Log a study's numbers and texts, telling W&B for each mean which direction is best."""
+        known = drop_empty_values(results.values)
+        values = {sanitize_name("key", name): value for name, value in known.items()}
         directions = {
             sanitize_name("key", name): direction
-            for name, direction in summary.directions.items()
-            if name in numbers
+            for name, direction in results.directions.items()
+            if name in known
         }
         for key, direction in directions.items():
             self._define_hidden_metric(key, summary=direction)

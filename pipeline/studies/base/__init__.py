@@ -18,13 +18,12 @@ from .registry import (
     load_study,
     summarize_run,
 )
-from .summary import CellScore, Chart, StudySummary
+from .summary import CellScore, StudySummary
 
 __all__ = [
     "STUDY_NAMES",
     "AggregationOptions",
     "CellScore",
-    "Chart",
     "Study",
     "StudySummary",
     "build_work",

@@ -2,59 +2,15 @@
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-import numpy as np
 import pyarrow as pa
 
 from ...core.storage import RunDir
 
 if TYPE_CHECKING:
     from ...analysis.report import Section
-    from ...analysis.report.tables import Table
-    from ...analysis.statistics import Band
-
-
-@dataclass(frozen=True, kw_only=True)
-class Chart:
-    """A line chart of mean curves with their confidence intervals, for a tracker.
-
-    Attributes:
-        name: The subject of the chart, such as `insertion`.
-        quantity: The quantity on the y axis.
-        axis: The quantity on the x axis.
-        lines: The mean curve of each method, by the method's title. A missing point is NaN.
-        legend: The names to display instead of some titles. The names of metrics keep the titles.
-        title: The heading, if it differs from the name.
-        number: The position among the charts that have the same name and quantity.
-    """
-
-    name: str
-    quantity: str
-    axis: str
-    x_G: np.ndarray
-    lines: Mapping[str, Band]
-    legend: Mapping[str, str] = field(default_factory=dict)
-    title: str = ""
-    number: int = 1
-
-    @property
-    def key(self) -> str:
-        """The chart's unique name, such as `insertion/top1` or `insertion_2/top1`."""
-        suffix = f"_{self.number}" if self.number > 1 else ""
-        return f"{self.name}{suffix}/{self.quantity}"
-
-
-class Panel(NamedTuple):
-    """The data of one chart or table that W&B draws natively.
-
-    Attributes:
-        kind: `matrix` has the columns `Actual`, `Predicted` and `nPredictions`. `bars` begin with a
-            name and a value, and `lines` have x, y and the name of the line. A `table` has any.
-    """
-
-    kind: Literal["matrix", "bars", "lines", "table"]
-    rows: Sequence[Mapping[str, Any]]
+    from ...analysis.report.document import Document
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -92,22 +48,16 @@ class StudySummary:
         run: The run directory, opened for the study's kind of rows.
         name: The stem of the summary files `<out>/<name>.parquet` and `<out>/<name>.csv`.
         rows: The rows of the summary files.
-        terminal_text: The tables and conclusions as plain text.
+        document: The texts, tables, charts and pictures of all outputs.
         build_section: Builds the study's section of the HTML report. Its arguments are the number
             of gallery images and the `linked_images` of all studies.
-        tables: The tables to write to `<out>/tables`, by file stem.
-        charts: The charts to log to a tracker.
         numbers: The scalar results to log to a tracker, by name.
         extra_files: Further tables to write as `<out>/<stem>.parquet`. None deletes a file that an
             earlier aggregation wrote.
         build_image_files: Returns the same for the tables that grow with the number of images,
             each in parts.
         directions: For names in `numbers`, whether the `max` or the `min` is best.
-        build_samples: Takes a number of images and returns example rows for a tracker's table.
-            Images in these rows are uint8 arrays of shape (H, W, 3).
-        build_panels: Takes a number of images, and returns further charts for a tracker by name.
         cell_scores: The scores by which the cells of a sweep are compared.
-        texts: The conclusions as sentences, by the name under which they are tracked.
         optional_columns: Columns that `rows` may lack although the summary of another run has
             them. They are written as nulls, so that the files of several runs share one schema.
         linked_images: The (dataset, shard, key) of each image that the section links to. The
@@ -117,24 +67,18 @@ class StudySummary:
         subject: A sentence on the models and the data, for the caption of a sweep's table.
         caveats: Sentences on what a reader would not expect of the images.
         failures: The line on the failed rows, if the study has already read them.
-        terminal_text_has_answer: Whether `terminal_text` makes the headline (`answer`) needless.
     """
 
     run: RunDir
     name: str
     rows: Sequence[Mapping[str, Any]]
-    terminal_text: str
+    document: Document
     build_section: Callable[..., Section]
-    tables: Mapping[str, Table] = field(default_factory=dict)
-    charts: Sequence[Chart] = ()
     numbers: Mapping[str, float] = field(default_factory=dict)
     extra_files: Mapping[str, pa.Table | None] = field(default_factory=dict)
     build_image_files: Callable[[], Mapping[str, Iterable[pa.Table] | None]] = dict
     directions: Mapping[str, str] = field(default_factory=dict)
-    build_samples: Callable[[int], Iterable[Mapping[str, Any]]] = lambda limit: ()
-    build_panels: Callable[[int], Mapping[str, Panel]] = lambda limit: {}
     cell_scores: Sequence[CellScore] = ()
-    texts: Mapping[str, str] = field(default_factory=dict)
     optional_columns: Sequence[str] = ()
     linked_images: Sequence[tuple[str, ...]] = ()
     results: Any = None
@@ -142,7 +86,6 @@ class StudySummary:
     subject: str = ""
     caveats: Sequence[str] = ()
     failures: str | None = None
-    terminal_text_has_answer: bool = False
 
     @property
     def anonymous_numbers(self) -> dict[str, float]:

@@ -10,6 +10,7 @@ from markupsafe import Markup
 from torch.nn.functional import adaptive_avg_pool2d
 
 from ...analysis.report import Section, encoding, figures, paper
+from ...analysis.report.document import Chart, Document, Output, TableBlock
 from ...analysis.report.gallery import Gallery
 from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...analysis.report.tables import Table, format_image_count, format_interval
@@ -54,9 +55,38 @@ MAX_DRAWN_CELLS_PER_SIDE = 56
 PHI_AXIS_TICKS = (-10000, -1000, -100, -50, 0, 50, 100)
 
 
+def build_document(aggregate: MaskAggregate) -> Document:
+    """Return the short table of the terminal and the files, and the page's tables and chart."""
+    all_summaries = [group.summary for group in aggregate.groups]
+    groups = [group for group in aggregate.groups if group.summary["n"]]
+    summaries = [group.summary for group in groups]
+    headings = ["method", "phi", "best control of equal area", "undesirable", "images"]
+    short_table = Table(headings, list(map(_format_summary_row, all_summaries)))
+    results = _build_results_table(summaries, find_varying_labels(all_summaries))
+    document = Document(
+        undesirable=TableBlock(short_table, Output.TERMINAL | Output.FILES),
+        results=TableBlock(results, Output.PAGE),
+        changes=TableBlock(_build_changes_table(summaries), Output.PAGE),
+        by_probability=TableBlock(_build_probability_table(summaries), Output.PAGE),
+    )
+    if groups:
+        chart = Chart(
+            name="undesirable",
+            title="pixels above a blur threshold (1 = fully blurred)",
+            quantity="fractions",
+            axis="threshold",
+            x_G=np.array(BLUR_THRESHOLDS),
+            lines={group.name.title: group.fractions for group in groups},
+            outputs=Output.PAGE | Output.ANY_TRACKER,
+        )
+        document[chart.key] = chart
+    return document
+
+
 def build_section(
     run: RunDir,
     aggregate: MaskAggregate,
+    document: Document,
     plugins: Sequence[str],
     gallery_size: int,
     linked_images: object = (),
@@ -66,17 +96,13 @@ def build_section(
     `linked_images` is ignored: images that other sections link to are not added to this gallery.
     """
     all_summaries = [group.summary for group in aggregate.groups]
-    groups = [group for group in aggregate.groups if group.summary["n"]]
-    summaries = [group.summary for group in groups]
     gallery = Gallery(run, aggregate.names, plugins)
     html = render_template(
         Path(__file__).with_name("section.html"),
         n_images=count_images(aggregate.rows),
         subset=all_summaries[0]["subset"],
-        figure=_draw_figure(groups),
-        results=_build_results_table(summaries, find_varying_labels(all_summaries)),
-        changes=_build_changes_table(summaries),
-        by_probability=_build_probability_table(summaries),
+        figure=_draw_figure([group for group in aggregate.groups if group.summary["n"]]),
+        document=document,
     )
     return Section(
         html=html,
@@ -85,12 +111,6 @@ def build_section(
         run=run,
         gallery_entries=gallery.iter_entries(aggregate.rows, _build_gallery_items, gallery_size),
     )
-
-
-def build_summary_table(aggregate: MaskAggregate) -> Table:
-    """Build the short table that is printed in the terminal and written to `<out>/tables`."""
-    headings = ["method", "phi", "best control of equal area", "undesirable", "images"]
-    return Table(headings, [_format_summary_row(group.summary) for group in aggregate.groups])
 
 
 def _format_summary_row(summary: Summary) -> list[str]:
@@ -144,18 +164,12 @@ def _build_gallery_items(
 
 
 def _draw_figure(groups: list[MaskGroup]) -> Markup:
-    """Draw phi for masks and controls, and the fraction of pixels above each blur threshold."""
-    titles = ["phi: residual probability recovered, %", "fraction of pixels above a blur threshold"]
-    figure, (phi_axes, fraction_axes) = figures.create_panels(titles)
+    """Draw phi for the masks and their controls."""
+    figure, (axes,) = figures.create_panels(["phi: residual probability recovered, %"])
     styles = figures.assign_line_styles([group.name for group in groups])
-    _plot_phi(phi_axes, [group.summary for group in groups], styles)
-    for group, style in zip(groups, styles, strict=True):
-        figures.plot_band(fraction_axes, BLUR_THRESHOLDS, group.fractions, style, group.name.title)
-    fraction_axes.axvline(BLUR_THRESHOLD, color="0.6", lw=0.8)
-    fraction_axes.set(xlabel="blur threshold (0 = sharp, 1 = fully blurred)", ylim=(0, None))
-    paper.add_legend(figure, fraction_axes.get_legend_handles_labels()[0])
-    description = "phi of the masks and their controls, and the fraction of blurred pixels"
-    return figures.render_svg(figure, "undesirable", description)
+    _plot_phi(axes, [group.summary for group in groups], styles)
+    paper.add_legend(figure, axes.get_legend_handles_labels()[0])
+    return figures.render_svg(figure, "undesirable", "phi of the masks and their controls")
 
 
 def _plot_phi(axes: Any, summaries: Sequence[Summary], styles: Sequence[Mapping[str, Any]]) -> None:
@@ -175,6 +189,7 @@ def _plot_phi(axes: Any, summaries: Sequence[Summary], styles: Sequence[Mapping[
             color=style["color"],
             fmt=style["marker"] or "o",
             ms=4,
+            label=summary["title"],
         )
     axes.set_yticks(
         row_positions + method_offset * (len(summaries) - 1) / 2,

@@ -4,12 +4,10 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-import numpy as np
-
 from ...core.storage import RunDir
-from ..base import AggregationOptions, CellScore, Chart, Study, StudySummary
-from .rows import BLUR_THRESHOLDS, MASKS
-from .section import build_section, build_summary_table
+from ..base import AggregationOptions, CellScore, Study, StudySummary
+from .rows import MASKS
+from .section import build_document, build_section
 from .statistics import ABOVE_BASE_COLUMNS, aggregate_mask_rows
 
 TRACKED_COLUMNS = ("phi", "phi_ratio", "undesirable")
@@ -20,22 +18,13 @@ def summarise_masks(run: RunDir, options: AggregationOptions) -> StudySummary:
     """Summarise phi and the fraction of undesirable pixels for every method of a run."""
     aggregate = aggregate_mask_rows(run, options)
     successful = [group for group in aggregate.groups if group.summary["n"]]
-    table = build_summary_table(aggregate)
-    fractions_chart = Chart(
-        name="undesirable",
-        quantity="fractions",
-        axis="threshold",
-        x_G=np.array(BLUR_THRESHOLDS),
-        lines={group.name.title: group.fractions for group in successful},
-    )
+    document = build_document(aggregate)
     return StudySummary(
         run=run,
         name="undesirable",
         rows=[group.summary for group in aggregate.groups],
-        terminal_text=table.to_text(),
-        tables={"undesirable": table},
-        build_section=partial(build_section, run, aggregate, options.plugins),
-        charts=[fractions_chart] if successful else [],
+        document=document,
+        build_section=partial(build_section, run, aggregate, document, options.plugins),
         numbers={
             f"{group.name.title}/{column}{suffix}": group.summary[column + suffix]
             for group in successful

@@ -109,7 +109,7 @@ def report_url(tmp_path_factory) -> str:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(report, "MAX_INLINE_IMAGES", 20)
         path = report.write_report(
-            run, [section], confidence=0.95, notes=["a note"], tables=summary.tables
+            run, [section], confidence=0.95, notes=["a note"], tables=summary.document.tables
         )
     return f"file://{path}"
 

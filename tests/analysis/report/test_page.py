@@ -223,7 +223,7 @@ def test_overview_states_how_many_patches_suffice_for_the_decision(tmp_path):
         parts.append((rows, make_provenance(method, method, methods={method: node})))
     run = write_parts(tmp_path / "run", *parts)
     section, (summary,) = build_section(run), registry.summarize_run(SETTINGS | {"out": run.out})
-    assert summary.texts["answer"] == (
+    assert summary.document.texts["answer"] == (
         "1 of 4 patches is enough for the model's decision, with a probability of 0.11 (median of "
         "3 images, in the order of moxi; 0.90 for the whole image); mean number of patches "
         "needed: moxi 1.7, Random 3.7, short 4.0"
@@ -251,7 +251,7 @@ def test_images_whose_blank_gives_the_decision_are_counted_apart(tmp_path, flips
     methods = {"moxi": {"_target_": "pipeline.x.Moxi"}}
     run = write_parts(tmp_path / "run", (rows, make_provenance("moxi", "moxi", methods=methods)))
     (summary,) = registry.summarize_run(SETTINGS | {"out": run.out})
-    assert all(phrase in summary.texts["answer"] for phrase in phrases)
+    assert all(phrase in summary.document.texts["answer"] for phrase in phrases)
     html = build_section(run).html
     assert "a blank image already gives" in html and "0 of 4" not in html and "nan" not in html
 

@@ -344,7 +344,7 @@ def test_the_report_the_export_and_python_show_findings_and_sheets(stored, out):
     statement = f"With the object hidden, {n_kept} of {PER_CLASS} images of “class 0”"
     assert section.show_first and statement in section.html and "The control hides" in section.html
     assert square.row["shown"][0] in section.html and "<img" not in summary.build_section(0).html
-    first, second = summary.build_samples(2)
+    first, second = summary.document["findings/images"].build(2)
     assert (first["key"], first["finding"], second["finding"]) == ("context-0", True, False)
     assert second["cut-outs"].shape == (112, 8 * 112, 3) and statement in first["statement"]
     assert len(summary.extra_files["concepts"] or ()) == 6

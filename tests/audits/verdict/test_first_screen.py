@@ -13,7 +13,7 @@ from pixel_quorum.analysis.statistics.classifications import convert_to_log_odds
 from pixel_quorum.audits.findings.results import NOT_SEARCHED, StoredFindings
 from pixel_quorum.audits.similarity.leaks import Copy, LeakSearch
 from pixel_quorum.audits.verdict.audit_setup import AuditSetup
-from pixel_quorum.audits.verdict.charts import build_chart_data, build_wandb_panels
+from pixel_quorum.audits.verdict.charts import build_chart_data, build_tracker_charts, list_mistakes
 from pixel_quorum.audits.verdict.presentation import build_section
 from pixel_quorum.audits.verdict.results import build_verdict
 from pixel_quorum.audits.verdict.terminal import format_screen
@@ -89,9 +89,9 @@ def test_the_charts_agree_with_the_rows(tmp_path):
     false_rate_s, recall_s = np.transpose(curve["roc"])
     auroc = roc_auc_score(label_n, np.array(rows["class_log_odds"].to_pylist())[:, 1])
     assert np.trapezoid(recall_s, false_rate_s) == pytest.approx(auroc, abs=0.003)
-    panels = build_wandb_panels(verdict, lambda _: None, 0)
-    assert sum(row["nPredictions"] for row in panels["verdict/charts/confusion_matrix"].rows) == 400
-    assert len(panels["verdict/charts/mistakes"].rows) == sum(
+    matrix = build_tracker_charts(verdict)["verdict/charts/confusion_matrix"].table
+    assert sum(row["nPredictions"] for row in matrix.records) == 400
+    assert len(list_mistakes(verdict, lambda _: None, 0)) == sum(
         rows["prediction"].to_numpy() != label_n
     )
 

@@ -174,11 +174,11 @@ def test_the_verdicts_decide_only_between_equally_accurate_checkpoints(best, oth
     candidates = [describe_checkpoint("best", *best), describe_checkpoint("other", *other)]
     summary = choose_checkpoint(candidates, None, 0.95)
     assert [row["checkpoint"] for row in summary.rows if row["ship"]] == [chosen]
-    assert f"The verdict on {chosen}." in summary.terminal_text
+    assert f"The verdict on {chosen}." in summary.document.to_text()
 
 
 def test_a_sweep_never_ships_a_checkpoint_that_its_own_verdict_blocks():
     candidates = [describe_checkpoint(name, n, 0, "blocked") for name, n in (("a", 9), ("b", 90))]
     summary = choose_checkpoint(candidates, None, 0.95)
     assert [(row["chosen"], row["ship"]) for row in summary.rows] == [(True, False), (False, False)]
-    assert "prefer a, but do not ship it yet" in summary.terminal_text
+    assert "prefer a, but do not ship it yet" in summary.document.to_text()

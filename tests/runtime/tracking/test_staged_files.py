@@ -1,6 +1,5 @@
 """The tables and images of an offline run reach W&B, or `sync` says that they are missing."""
 
-from dataclasses import replace
 from pathlib import Path
 
 import fsspec
@@ -8,6 +7,7 @@ import numpy as np
 import pytest
 import wandb
 
+from pixel_quorum.analysis.report.document import Pictures
 from pixel_quorum.runtime import tracking
 from pixel_quorum.runtime.tracking import sync
 from pixel_quorum.runtime.tracking.staged_files import stage_files_in
@@ -42,7 +42,9 @@ def log_tables(out: str) -> None:
         "tracking": {"mode": "offline", "project": "p", "samples": 1, "private": False},
     }
     (summary,) = registry.summarize_run(settings)
-    summary = replace(summary, build_samples=lambda _: [{"image": np.ones((4, 4, 3), np.uint8)}])
+    summary.document["summary/images"] = Pictures(
+        lambda _: [{"image": np.ones((4, 4, 3), np.uint8)}]
+    )
     tracking.log_aggregation(settings | {"out": out}, [summary])
 
 

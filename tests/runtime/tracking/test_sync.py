@@ -196,7 +196,7 @@ def test_tensorboard_logs_curves_numbers_and_the_summary_table(tmp_path):
     (folder,) = (tmp_path / "run" / "tensorboard").iterdir()
     events = EventAccumulator(str(folder)).Reload()
     (summary,) = summaries
-    for chart in summary.charts:
+    for chart in summary.document.charts:
         for title, band in chart.lines.items():
             name = f"{chart.name}/{chart.quantity}/{title}"
             assert [(e.step, e.value) for e in events.Scalars(name)] == [

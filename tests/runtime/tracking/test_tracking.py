@@ -20,6 +20,7 @@ from PIL import Image
 from wandb.sdk.lib import wbauth
 
 from pixel_quorum.analysis import statistics
+from pixel_quorum.analysis.report.document import Chart
 from pixel_quorum.analysis.statistics import Band
 from pixel_quorum.audits.findings.rows import EVIDENCE, MANIFEST_PATH, ROWS_VERSION
 from pixel_quorum.core.storage import Storage
@@ -38,7 +39,7 @@ from pixel_quorum.runtime.tracking import (
 )
 from pixel_quorum.runtime.tracking.progress import ProgressWatcher
 from pixel_quorum.runtime.tracking.wandb_run import WandbRun
-from pixel_quorum.studies.base import Chart, registry
+from pixel_quorum.studies.base import registry
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 from tests.support.wandb_files import read_image_table, read_wandb_run, read_wandb_runs
@@ -161,7 +162,7 @@ def test_evaluation_logs_its_config_progress_and_totals(run, evaluation):
 
 def test_every_curve_is_logged_with_its_interval(run, aggregation):
     (study,) = run.summaries
-    assert {(c.name, c.quantity) for c in study.charts} == {
+    assert {(c.name, c.quantity) for c in study.document.charts} == {
         (objective, quantity)
         for objective in ("insertion", "deletion")
         for quantity in ("probability", "top1")
@@ -169,7 +170,7 @@ def test_every_curve_is_logged_with_its_interval(run, aggregation):
     history = [item for item in list_history_items(aggregation) if "fraction" in item]
     assert [item["fraction"] for item in history] == [0, 0.5, 1]
     config = {name: v for record in aggregation["config"] for name, v in record["update"].items()}
-    for chart in study.charts:
+    for chart in study.document.charts:
         key = f"curves/{chart.name}/{chart.quantity}"
         panel = config[f"_wandb.visualize.{key}"]["panel_config"]
         assert panel["panelDefId"] == "team/pixel-quorum-curves"
@@ -242,7 +243,7 @@ def test_metrics_declare_their_direction_and_create_no_extra_panels(run, aggrega
         "results/facts",
         "summary",
         "summary/images",
-        *(f"Custom Chart Tables/curves/{c.name}/{c.quantity}_table" for c in study.charts),
+        *(f"Custom Chart Tables/curves/{c.name}/{c.quantity}_table" for c in study.document.charts),
     }
 
 

@@ -9,6 +9,7 @@ from urllib.parse import quote
 import numpy as np
 
 from ....analysis.report import Section
+from ....analysis.report.document import Document
 from ....analysis.report.templates import render_template
 from ....core.storage import RunDir
 from ..concepts.sentences import TEST_EXPLANATIONS
@@ -38,6 +39,7 @@ _SHEETS: dict[type, type[Sheet]] = {Finding: CueSheet, Concept: ConceptSheet, Co
 def build_section(
     run: RunDir,
     stored: StoredFindings,
+    document: Document,
     confidence: float,
     gallery_size: int,
     linked_images: object = (),
@@ -63,13 +65,12 @@ def build_section(
             }
         )
     classes = _group_concepts_by_class(stored)
-    context_explanation = tables.describe_context_table(stored)
     html = render_template(
         Path(__file__).with_name("section.html"),
         out=run.out,
         confidence=confidence,
         verdict=stored.verdict,
-        coverage=stored.coverage,
+        document=document,
         findings=sheets,
         n_unlisted_findings=len(stored.findings) - len(sheets),
         n_expanded=N_EXPANDED_FINDINGS,
@@ -92,11 +93,8 @@ def build_section(
             for concepts in classes[:MAX_REPORTED_CLASSES]
         ],
         n_unlisted_classes=len(classes[MAX_REPORTED_CLASSES:]),
-        context_table=tables.build_context_table(stored),
-        context_explanation=context_explanation,
-        concept_caveats=_list_concept_caveats(stored, context_explanation),
+        concept_caveats=_list_concept_caveats(stored, tables.describe_context_table(stored)),
         test_explanations=TEST_EXPLANATIONS,
-        outside_table=tables.build_outside_table(stored, confidence),
     )
     return Section(
         html=html,
