@@ -146,6 +146,7 @@ def describe_checkpoint(name, n_mistakes, stress_loss, decision="risks", n_posit
         name=name,
         record={
             "checkpoint": name,
+            "out": f"runs/{name}",
             "shortcuts": 1,
             "stress_loss": stress_loss,
             "decision": decision,
