@@ -60,7 +60,7 @@ def main(settings: dict[str, Any]) -> None:
 
     Scripts read that list of paths, so the notes on the figures go to the standard error.
     """
-    from pixel_quorum.analysis.report import paper
+    from pixel_quorum.analysis.report import figures, paper
     from pixel_quorum.analysis.report.content import describe_estimates
     from pixel_quorum.analysis.report.method_styles import MethodStyles
     from pixel_quorum.analysis.statistics.label_fit import check_stored_labels
@@ -69,7 +69,7 @@ def main(settings: dict[str, Any]) -> None:
 
     config = read_options(FiguresConfig, settings)
     check_choices("quantities", config.quantities, paper.Y_LABELS)
-    check_choices("formats", config.formats, paper.METADATA_WITHOUT_DATE)
+    check_choices("formats", config.formats, figures.METADATA_WITHOUT_DATE)
     run = Storage(config.out)
     all_curves = load_curves(run, config.plugins)
     subsets = sorted({curve.subset for curve in all_curves})
@@ -95,9 +95,9 @@ def main(settings: dict[str, Any]) -> None:
 
     def save(named_figures: Iterable[tuple[str, Figure]]) -> None:
         for name, figure in named_figures:
-            for extension, content in paper.render_figure_files(figure, config.formats, config.dpi):
+            for extension in config.formats:
                 path = run.path("figures", f"{name}.{extension}")
-                run.write(path, content)
+                run.write(path, figures.render_figure(figure, extension, config.dpi))
                 print(path)
 
     save(paper.draw_paper_figures(curves, config.single, config.double, styles))
@@ -180,7 +180,7 @@ def draw_grids(config: FiguresConfig, styles: MethodStyles) -> Iterator[tuple[st
         stored = StoredRows.read(run)
         stored = stored.select(select_subset(run, stored.rows, config.subset, config.plugins))
         images = [(shard, key) for _, shard, key in stored.get_first_images(N_GRID_IMAGES)]
-    rows_by_image = [read_image_rows(run, key, shard, with_heat=True) for shard, key in images]
+    rows_by_image = [read_image_rows(run, key, shard) for shard, key in images]
     if config.only:
         rows_by_image = [[x for x in rows if x["method"] in config.only] for rows in rows_by_image]
     stored_settings = run.read_stored_settings()
@@ -206,6 +206,7 @@ def draw_grids(config: FiguresConfig, styles: MethodStyles) -> Iterator[tuple[st
 
 def draw_comparisons(config: FiguresConfig) -> Iterator[tuple[str, Figure]]:
     """Draw the plots of the present report, and the extreme images of its comparison, if any."""
+    from pixel_quorum.analysis.report.figures import draw_figure
     from pixel_quorum.core.storage import Storage
     from pixel_quorum.curves.analysis.aggregate import aggregate_curves
     from pixel_quorum.curves.report import trade_offs
@@ -223,11 +224,10 @@ def draw_comparisons(config: FiguresConfig) -> Iterator[tuple[str, Figure]]:
     if not rows.has_rows():
         return
     aggregate = aggregate_curves(rows, read_options(AggregationOptions, choice))
-    plots = trade_offs.build_parameter_plots(aggregate)
-    for plot in plots + trade_offs.build_cost_plots(build_metric_tables(aggregate)):
-        shown = plot.select_methods(config.only) if config.only else plot
-        if shown.panels:
-            yield plot.stem, trade_offs.draw_plot(shown, aggregate.styles.colours, config.double)
+    grids = trade_offs.build_parameter_grids(aggregate, config.only)
+    grids |= trade_offs.build_cost_grids(build_metric_tables(aggregate), config.only)
+    for stem, grid in grids.items():
+        yield stem, draw_figure([grid], config.double / (2 if grid.n_columns == 1 else 1))
     yield from draw_savings(aggregate, config.only, config.double)
     try:
         yield from draw_extremes(aggregate, config.only, config.double)

@@ -39,12 +39,12 @@ class ShowConfig:
 @entry_point("show", ShowConfig)
 def main(settings: dict[str, Any]) -> None:
     """Draw the figure of one image, and print the path of the file."""
-    from pixel_quorum.analysis.report import paper
+    from pixel_quorum.analysis.report import figures
     from pixel_quorum.analysis.report.file_names import key_to_file_name
     from pixel_quorum.analysis.report.image_rows import read_image_rows
     from pixel_quorum.analysis.report.method_styles import MethodStyles
     from pixel_quorum.core.storage import open_rows, write_output
-    from pixel_quorum.curves.report import image_figure, pair_links
+    from pixel_quorum.curves.report import image_figure
     from pixel_quorum.curves.report.gallery_tiles import OrderGallery
     from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.data.run_images import check_images
@@ -52,8 +52,8 @@ def main(settings: dict[str, Any]) -> None:
 
     config = read_options(ShowConfig, settings)
     extension = PurePosixPath(config.file or "").suffix.lower().lstrip(".") or "png"
-    if extension not in paper.METADATA_WITHOUT_DATE:
-        formats = ", ".join(f".{name}" for name in paper.METADATA_WITHOUT_DATE)
+    if extension not in figures.METADATA_WITHOUT_DATE:
+        formats = ", ".join(f".{name}" for name in figures.METADATA_WITHOUT_DATE)
         raise UsageError(f"file={config.file}: Give a name that ends in one of {formats}.")
     run = open_rows(config.out, CURVES, config.rows)
     all_rows = read_image_rows(run, config.key, config.shard)
@@ -70,15 +70,11 @@ def main(settings: dict[str, Any]) -> None:
         )
 
     figure = image_figure.draw_image_figure(entry, styles)
-    ((_, content),) = paper.render_figure_files(figure, [extension], config.dpi)
+    content = figures.render_figure(figure, extension, config.dpi)
     path = config.file or run.path("shown", f"{key_to_file_name(config.key)}.png")
     (write_output if config.file else run.write)(path, content)
-    drawn_rows = [panel["row"] for view in entry.views for panel in view.items if "row" in panel]
-    for row in image_figure.select_gain_rows(drawn_rows):
-        print(image_figure.build_gains_table(row, styles).to_text(), end="\n\n")
-    for panel in image_figure.list_link_panels(entry):
-        title = styles.format_title(panel["title"])
-        print(pair_links.build_pairs_table(panel["pair_details"], title).to_text(), end="\n\n")
+    for table in image_figure.build_image_tables(entry, styles):
+        print(table.to_text(), end="\n\n")
     for error in entry.errors:
         print(error)
     print(path)

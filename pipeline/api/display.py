@@ -6,18 +6,10 @@ import sys
 import tempfile
 from typing import Any
 
-from matplotlib.figure import Figure
 from PIL import Image, ImageShow
 
 _LAST_SHOWN: list[int] = []
 """The `id` of the object that a notebook showed last, and the execution count of its cell."""
-
-
-def render_png(figure: Figure) -> bytes:
-    """Render a figure as a PNG file in memory."""
-    buffer = io.BytesIO()
-    figure.savefig(buffer, format="png", dpi=110, metadata={"Software": None})
-    return buffer.getvalue()
 
 
 def is_in_notebook() -> bool:

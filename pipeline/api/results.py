@@ -9,13 +9,15 @@ import numpy as np
 import pyarrow as pa
 from matplotlib.figure import Figure
 
-from ..analysis.report import figures
+from ..analysis.report import figures, overlays
+from ..analysis.report.grid import Grid, Picture, Plot, Series
 from ..attribution.methods import Attribution
 from ..attribution.methods.gain_map import compute_gain_map
 from ..attribution.methods.interaction import StepGains
 from ..attribution.methods.pairs.details import PairDetails
 from ..attribution.metrics.direction import is_most_important_first
 from ..curves.report.pair_links import describe_pairs, draw_links
+from ..curves.report.step_gains import plot_gains
 from ..errors import UsageError
 from ..inference.game import OBJECTIVES, Objective
 from ..inference.players import (
@@ -25,10 +27,12 @@ from ..inference.players import (
 )
 from . import display
 from .curve import Curve
-from .figure import FigureRow, draw_figure, overlay_heatmap
 
 MAX_FIGURE_ROWS = 200
 """The number of images in a figure. A figure with more would be too tall for matplotlib."""
+PANEL_INCHES = 2.3
+PNG_DPI = 130
+MAX_TITLE_LENGTH = 34
 MAX_DESCRIBED_IMAGES = 3
 """The number of images that `repr` and `show` describe in words."""
 
@@ -199,7 +203,8 @@ class Explained:
             A new figure, which is not registered with pyplot. Save it with `savefig`.
         """
         n_rows = min(len(self.pixels), MAX_FIGURE_ROWS)
-        return draw_figure([self._build_figure_row(i) for i in range(n_rows)])
+        grid = Grid([self._build_figure_row(i) for i in range(n_rows)], shares_legend=False)
+        return figures.draw_figure([grid], PANEL_INCHES * grid.n_columns)
 
     def show(self) -> Explained:
         """Display the figure.
@@ -211,7 +216,7 @@ class Explained:
         Returns:
             This object, so that `result = explain(...).show()` works.
         """
-        png = display.render_png(self.figure())
+        png = figures.render_figure(self.figure(), "png", PNG_DPI)
         if display.is_in_notebook():
             display.show_in_notebook(png, owner=self)
             return self
@@ -224,33 +229,45 @@ class Explained:
         """Return the figure for a notebook, unless `show` already displayed it in this cell."""
         if display.is_shown_in_current_cell(self):
             return None
-        return display.render_png(self.figure())
+        return figures.render_figure(self.figure(), "png", PNG_DPI)
 
-    def _build_figure_row(self, i: int) -> FigureRow:
-        """Collect the images, titles and curves that the figure shows for one image."""
-        n_sufficient = self._count_sufficient_players(i)
-        if n_sufficient:
-            sufficient_players = self.attributions[i]["insertion"].order[:n_sufficient]
-            is_sufficient_HW = np.isin(self.regions[i], sufficient_players)
-            importance_HWC = figures.highlight_image(self.pixels[i] / 255, is_sufficient_HW)
+    def _build_figure_row(self, i: int) -> list[Picture | Plot]:
+        """Return one image, its important regions, its curves, and its gains or its pairs."""
+        pixels_HWC, attribution = self.pixels[i] / 255, self.attributions[i][self.objective]
+        image_HWC = pixels_HWC
+        if box := self._get_answer_detail(i, "box"):
+            left, top, right, bottom = (max(0, round(side)) for side in box)
+            image_HWC = overlays.frame_region(image_HWC, np.s_[top:bottom, left:right], (1, 1, 1))
+        if n_sufficient := self._count_sufficient_players(i):
+            players = self.attributions[i]["insertion"].order[:n_sufficient]
+            importance_HWC = overlays.highlight_image(pixels_HWC, np.isin(self.regions[i], players))
         else:
-            heatmap_HW = self._compute_gain_map(i)[self.regions[i]]
-            importance_HWC = overlay_heatmap(self.pixels[i], heatmap_HW)
-        links = None
-        if details := PairDetails.parse(self.attributions[i][self.objective].details):
-            links_HWC = draw_links(self.pixels[i] / 255, self.regions[i], details)
-            links = links_HWC, describe_pairs(details)
-        return FigureRow(
-            pixels_HWC=self.pixels[i],
-            title=self._describe_target(i),
-            box=self._get_answer_detail(i, "box"),
-            importance_HWC=importance_HWC,
-            importance_title=self._describe_sufficient_players(i, "\n") or "most important in red",
-            curves=self.curves[i],
-            order=self.attributions[i][self.objective].order,
-            gains=self.gains[i].get(self.objective) if self.gains else None,
-            links=links,
-        )
+            heat_HW = self._compute_gain_map(i)[self.regions[i]]
+            importance_HWC = overlays.blend_heatmap(pixels_HWC, heat_HW)
+        row = [
+            Picture(image_HWC, shorten(self._describe_target(i), MAX_TITLE_LENGTH)),
+            Picture(
+                importance_HWC,
+                self._describe_sufficient_players(i, "\n") or "most important in red",
+            ),
+            self._plot_curves(i),
+        ]
+        if gains := self.gains and self.gains[i].get(self.objective):
+            row.append(plot_gains(f"gains of {self.objective}", gains, attribution.order))
+        elif details := PairDetails.parse(attribution.details):
+            links_HWC = draw_links(pixels_HWC, self.regions[i], details)
+            row.append(Picture(links_HWC, describe_pairs(details)))
+        return row
+
+    def _plot_curves(self, i: int) -> Plot:
+        """Plot the curve of each objective, with its summary value in the legend."""
+        series = []
+        for objective, curve in self.curves[i].items():
+            name = f"{objective}, {curve.measure.replace('auc_probability', 'AUC')}"
+            series.append(Series(f"{name} {curve.value:.3f}", curve.fraction, curve.output))
+        has_probabilities = any(len(curve.probability) for curve in self.curves[i].values())
+        title, y_range = ("probability", (-0.02, 1.02)) if has_probabilities else ("output", None)
+        return Plot(title, series, "fraction of pixels", x_range=(0, 1), y_range=y_range)
 
     def _describe_first_images(self) -> list[str]:
         """Return the summary lines of the first few images."""

@@ -47,7 +47,6 @@ from .report.assumptions import format_statement, state_table
 from .report.column_titles import build_column_titles
 from .report.differences import list_extremes
 from .report.edits import format_edits
-from .report.image_figure import build_tracker_samples
 from .report.interactions import (
     build_interaction_charts,
     collect_interaction_numbers,
@@ -64,6 +63,7 @@ from .report.section import build_section
 from .report.table_columns import TableColumns
 from .report.tables import build_further_tables, list_marked_curves
 from .report.terminal import format_main_result, format_main_tables, list_image_warnings
+from .report.tracker_samples import build_tracker_samples
 from .report.views import ResultViews, build_views
 from .rows import CURVES
 

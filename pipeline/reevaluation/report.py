@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..analysis.report import Section, figures, page
+from ..analysis.report import Section, overlays, page
 from ..analysis.report.document import Output
 from ..analysis.report.image_reader import GalleryRow, RunImageReader
 from ..analysis.report.metric_tables import build_metric_blocks
@@ -75,7 +75,7 @@ def draw_top_players(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iter
         share_N, ranks = np.zeros(row["n_players"]), np.arange(len(row["order"]))
         share_N[row["order"]] = (1 - ranks / (TINTED_SHARE * len(share_N))).clip(0)
         share_HW = share_N[reader.compute_regions(row)]
-        yield {**panel, "picture_HWC": figures.tint_image(reader.pixels_HWC, share_HW)}
+        yield {**panel, "picture_HWC": overlays.tint_image(reader.pixels_HWC, share_HW)}
 
 
 def write_page(out: str, section: Section, title: str, confidence: float) -> None:

@@ -7,7 +7,8 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from pixel_quorum.analysis.report import GroupName, Section, figures, page
+from pixel_quorum.analysis.report import GroupName, Section, page
+from pixel_quorum.analysis.report.method_styles import COLOURS, MethodStyles
 from pixel_quorum.analysis.statistics import count_images, group_rows
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.storage import RunDir
@@ -198,10 +199,10 @@ def test_report_header_names_models_datasets_and_confidence(tmp_path):
 
 def test_line_styles_are_unique_and_each_method_keeps_its_colour():
     groups = [GroupName(method=m, variant=v, model="") for m in "ab" for v in "0123456789"]
-    styles = figures.assign_line_styles(groups)
+    styles = MethodStyles().assign_line_styles(groups)
     assert len({tuple(style.items()) for style in styles}) == 20
     assert len({style["color"] for style in styles[:10]}) == 1
-    assert all(re.fullmatch("#[0-9a-f]{6}", colour) for colour in figures.COLOURS)
+    assert all(re.fullmatch("#[0-9a-f]{6}", colour) for colour in COLOURS)
 
 
 def test_rows_with_one_fingerprint_form_one_group_despite_different_labels(tmp_path):

@@ -4,6 +4,7 @@ import numpy as np
 import pytest
 from scipy import stats
 
+from pixel_quorum.analysis.report.figures import draw_figure
 from pixel_quorum.api import MethodComparison
 from pixel_quorum.curves.analysis.aggregate import aggregate_curves
 from pixel_quorum.curves.report import trade_offs
@@ -131,19 +132,22 @@ def test_the_rows_of_an_ablation_are_sorted_by_its_parameter(ablation):
 
 
 def test_a_metric_is_plotted_against_the_swept_number(ablation):
-    (plot,) = trade_offs.build_parameter_plots(ablation)
-    (axes,) = trade_offs.draw_plot(plot, ablation.styles.colours, 6.75).axes
+    (grid,) = trade_offs.build_parameter_grids(ablation).values()
+    (axes,) = draw_figure([grid], 6.75).axes
     lines = {line.get_label(): line for line in axes.lines}
     np.testing.assert_allclose(lines["mine"].get_xydata(), [[0.5, 0.2], [2, 0.7], [10, 0.3]])
     np.testing.assert_allclose(lines["other"].get_ydata(), 0.5)
     assert (axes.get_xlabel(), lines["other"].get_linestyle()) == ("alpha", "--")
-    points = [point for series in plot.panels[0].series for point in series.points]
-    assert all(point.low < point.mean < point.high for point in points)
+    for series in grid.plots[0].series:
+        assert (np.diff([series.low_P, series.y_P, series.high_P], axis=0) > 0).all()
 
 
 def test_a_metric_is_plotted_against_the_passes_and_the_seconds(ablation):
-    (plot,) = trade_offs.build_cost_plots(build_metric_tables(ablation))
-    passes, seconds = ([x.points[0][:2] for x in panel.series] for panel in plot.panels)
+    tables = build_metric_tables(ablation)
+    plots = trade_offs.build_cost_grids(tables)["cost"].plots
+    passes, seconds = ([[*x.x_P, *x.y_P] for x in plot.series] for plot in plots)
     np.testing.assert_allclose(passes, [[2, 0.2], [8, 0.7], [40, 0.3], [10, 0.5]])
     np.testing.assert_allclose(seconds, [[0.5, 0.2], [2, 0.7], [10, 0.3], [0.5, 0.5]])
-    assert [x.name for x in plot.select_methods(["other"]).panels[0].series] == ["other"]
+    assert len({x.style["marker"] for x in plots[0].series[:3]}) == 3
+    selected, _ = trade_offs.build_cost_grids(tables, ["other"])["cost"].plots
+    assert [x.name for x in selected.series] == ["other"]

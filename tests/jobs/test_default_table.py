@@ -78,10 +78,10 @@ def test_show_names_the_imputed_curves_as_the_table_does(monkeypatch):
     titles = []
 
     def record_titles(figure, *_):
-        titles.extend(" ".join(axes.get_title("left").split()) for axes in figure.axes)
-        return [("png", b"")]
+        titles.extend(" ".join(axes.get_title().split()) for axes in figure.axes)
+        return b""
 
-    monkeypatch.setattr("pixel_quorum.analysis.report.paper.render_figure_files", record_titles)
+    monkeypatch.setattr("pixel_quorum.analysis.report.figures.render_figure", record_titles)
     assert run_job_inline("show", "out=run", "key=0") == 0
     expected = [
         f"{row['objective']} AUC, imputed patches: {row['value']:.3f}"

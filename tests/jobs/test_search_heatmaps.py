@@ -14,7 +14,7 @@ from PIL import Image
 from torchvision.transforms import Compose, Normalize, ToTensor
 
 from pixel_quorum import explain
-from pixel_quorum.analysis.report import figures
+from pixel_quorum.analysis.report import overlays
 from pixel_quorum.attribution.methods.gain_map import EXPONENTS
 from pixel_quorum.attribution.methods.subset import Subset
 from pixel_quorum.attribution.metrics.stability import Stability
@@ -200,8 +200,8 @@ def test_only_the_export_of_gains_has_the_new_map():
 
 
 def test_the_report_and_the_figures_draw_the_map(monkeypatch):
-    drawn, tint_image = [], figures.tint_image
-    monkeypatch.setattr(figures, "tint_image", lambda *x: drawn.append(x[1]) or tint_image(*x))
+    drawn, tint_image = [], overlays.tint_image
+    monkeypatch.setattr(overlays, "tint_image", lambda *x: drawn.append(x[1]) or tint_image(*x))
     rows = read_rows("run", measure="energy", objective="insertion")
     expected = [compute_expected_map(row) for row in rows if row["method"] in SEARCHES]
     for command in (("aggregate", "plugins=[tests]"), ("figures", "formats=[png]", "dpi=50")):

@@ -325,7 +325,7 @@ def test_repeated_reevaluation_adds_no_history_record(tmp_path):
     )
     assert is_new and [record["first"] for record in extended] == [days[0], days[2]]
     picture = trend.plot_trend(extended)
-    assert picture.startswith("<svg") and picture == trend.plot_trend(extended)
+    assert "<svg" in picture and picture == trend.plot_trend(extended)
     (tmp_path / "history" / "x.json").write_text("[1]")
     with pytest.raises(UsageError, match=r"x.json is not a record of a regression check"):
         history.read_history(directory)

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
 import numpy as np
 
+from .grid import Grid, Plot, Series
 from .tables import Table, format_wide_table, wrap_text
 
 if TYPE_CHECKING:
@@ -144,6 +145,14 @@ class Chart(Block):
         """The chart's name in a document, such as `curves/insertion_2/top1`."""
         suffix = f"_{self.number}" if self.number > 1 else ""
         return f"curves/{self.name}{suffix}/{self.quantity}"
+
+    def to_grid(self) -> Grid:
+        """Return the chart as the page draws it."""
+        series = [
+            Series(self.legend.get(name, name), self.x_G, band.mean_G, band.low_G, band.high_G)
+            for name, band in self.lines.items()
+        ]
+        return Grid([[Plot(self.title or self.name, series, self.axis, self.quantity)]])
 
 
 @dataclass(frozen=True)

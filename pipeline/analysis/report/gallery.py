@@ -9,11 +9,11 @@ import pyarrow as pa
 
 from ...core.storage import RunDir
 from ...errors import UsageError
+from ..statistics import IMAGE_COLUMNS
 from . import encoding
 from .answer_details import describe_answer, get_question_key
 from .content import IMAGE_ERROR_PREFIX, GalleryEntry, GroupName, ImageView
 from .image_reader import GalleryRow, RunImageReader
-from .image_rows import IMAGE_COLUMNS
 
 DrawItems = Callable[[list[GalleryRow], RunImageReader], Iterable[Mapping[str, Any]]]
 """A study's function that turns the successful rows of a view into `ImageView.items`. The reader
@@ -89,6 +89,18 @@ class Gallery:
         if cache_key not in self._readers:
             self._readers[cache_key] = RunImageReader(self._run, stored, self._plugins)
         return self._readers[cache_key]
+
+    def read_image(self, row: GalleryRow) -> RunImageReader | None:
+        """Return the reader at a row's image, or None if it or its regions cannot be read."""
+        reader = self.get_image_reader(row)
+        try:
+            reader.read(row["shard"], row["key"])
+            reader.compute_regions(row)
+        except UsageError:
+            raise
+        except ValueError, OSError:
+            return None
+        return reader
 
     def add_display_columns(self, row: GalleryRow) -> GalleryRow:
         """Return a copy of a row with its group's names."""

@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from itertools import count
+from itertools import count, cycle, product
 from types import MappingProxyType
 from typing import Any, Self
 
@@ -27,17 +27,23 @@ from ...core.storage import RunDir, Storage
 from ...core.storage.provenance import StoredSettings
 from ...core.system.counts import join_words
 from ..statistics.summary_files import load_table
-from . import figures
 from .content import GroupName
 from .paper_names import PAPER_NAMES
 
 logger = logging.getLogger(__name__)
 
 STYLES_FILE_STEM = "method_styles"
+COLOURS = (
+    *("#0072b2", "#009e73", "#e69f00", "#cc79a7", "#b2182b", "#56b4e9", "#6a3d9a"),
+    *("#4b4b4b", "#7f5539", "#e7298a"),
+)
+"""Colours of Okabe and Ito, which colour-blind readers can distinguish, and a few darker ones."""
+DASHES = ("-", "--", ":", "-.")
+MARKERS = ("o", "s", "^", "D", "v", "P", "X")
 CONTROL_COLOUR = "#8a93a1"
 CONTROL_NAMES = ("narrow_center", "pixel_noise", "almost_flat", "sobel_edges")
 USUAL_COLOURS: Mapping[str, str] = dict(
-    zip(("moxi", "smdl", "gradcam", "rollout"), figures.COLOURS, strict=False)
+    zip(("moxi", "smdl", "gradcam", "rollout"), COLOURS, strict=False)
 )
 """The colour of the first method whose name begins with each word, so that runs look alike."""
 ORIGINS = {
@@ -186,11 +192,15 @@ class MethodStyles:
         return name + title.removeprefix(method)
 
     def assign_line_styles(self, names: Sequence[GroupName]) -> list[dict[str, Any]]:
-        """Return the arguments of `Axes.plot` for each group, in the colour of its method."""
-        styles = figures.assign_line_styles(names)
+        """Return the style of each group's line. Variants differ by dashes, and then by markers."""
+        methods = list(dict.fromkeys(name.method for name in names))
+        colours = dict(zip(methods, cycle(COLOURS))) | dict(self.colours)
+        variants = dict.fromkeys(name.variant for name in names)
+        patterns = dict(zip(variants, cycle(product(("", *MARKERS), DASHES))))
         return [
-            style | {"color": self.colours.get(name.method, style["color"])}
-            for name, style in zip(names, styles, strict=True)
+            {"color": colours[name.method], "linestyle": dashes, "marker": marker, "markevery": 0.1}
+            for name in names
+            for marker, dashes in [patterns[name.variant]]
         ]
 
 
@@ -237,7 +247,7 @@ def _choose_colour(method: str, uses: Counter[str]) -> str:
     usual_colour = _get_usual_colour(method)
     if usual_colour and not uses[usual_colour]:
         return usual_colour
-    return min(figures.COLOURS, key=lambda colour: (uses[colour], colour in USUAL_COLOURS.values()))
+    return min(COLOURS, key=lambda colour: (uses[colour], colour in USUAL_COLOURS.values()))
 
 
 def _read_stored_styles(run: Storage) -> tuple[list[dict[str, Any]], dict[str, str]]:

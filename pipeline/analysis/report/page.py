@@ -14,7 +14,6 @@ from itertools import chain, count, islice
 from pathlib import Path
 from typing import Any
 
-import matplotlib
 import numpy as np
 import pyarrow.compute as pc
 from markupsafe import Markup
@@ -23,10 +22,11 @@ from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...core.system.failures import group_failure_reasons
 from ..statistics import IMAGE_COLUMNS
-from . import figures
+from . import overlays
 from .bundle import bundle_scripts, read_style_sheets, read_uplot_script
 from .content import CurveChart, GalleryEntry, MeanCurve, Section
 from .glossary import select_glossary
+from .method_styles import COLOURS
 from .provenance import collect_provenance
 from .tables import Table
 from .templates import render_template
@@ -34,6 +34,8 @@ from .templates import render_template
 MAX_INLINE_IMAGES = 200
 IMAGES_PER_CHUNK = 50
 MAX_EXAMPLES_PER_GROUP = 50
+SIGNED_COLORMAP = "RdBu_r"
+"""A colour map from -1 (blue) over 0 (white) to 1 (red)."""
 
 
 def write_report(
@@ -182,7 +184,7 @@ def _build_page_data(
     return {
         "charts": [_chart_to_dict(chart) for section in sections for chart in section.charts],
         "index": index,
-        "colours": figures.COLOURS,
+        "colours": COLOURS,
         "methods": {
             title: style for section in sections for title, style in section.methods.items()
         },
@@ -191,8 +193,8 @@ def _build_page_data(
             title: images for section in sections for title, images in section.image_groups.items()
         },
         "images": n_images,
-        "heat": _encode_colormap(figures.HEAT_COLORMAP),
-        "signed": _encode_colormap(figures.SIGNED_COLORMAP),
+        "heat": _encode_colormap(overlays.HEAT_COLORMAP),
+        "signed": _encode_colormap(SIGNED_COLORMAP),
         "confidence": 100 * confidence,
     }
 
@@ -227,7 +229,7 @@ def _curve_to_dict(curve: MeanCurve) -> dict[str, Any]:
 
 def _encode_colormap(name: str) -> str:
     """Return the 256 RGB colours of a Matplotlib colour map as bytes in base64."""
-    colours = matplotlib.colormaps[name](np.arange(256))[:, :3]
+    colours = overlays.colour_map(np.arange(256), name)
     return base64.b64encode((colours * 255).round().astype(np.uint8).tobytes()).decode()
 
 

@@ -3,17 +3,11 @@
 The figures are one or two columns wide, use a paper's font size, and do not rely on colour alone.
 """
 
-import io
-import math
-import warnings
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-import matplotlib
 import numpy as np
 import pyarrow as pa
-from matplotlib.artist import Artist
-from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
 from ...core.components.metric_settings import DEFAULT_METRIC
@@ -24,6 +18,7 @@ from ..statistics.summary_files import load_table
 from . import figures
 from .content import ChartLine, CurveChart, GroupName, MeanCurve, mark_estimates, shorten_title
 from .file_names import slugify_distinctly
+from .grid import Grid, Plot, Series
 from .method_styles import MethodStyles
 
 POINT_COLUMNS = ("fraction", "mean", "low", "high")
@@ -34,36 +29,12 @@ CURVE_COLUMNS = (
 """Points with equal values in these columns belong to the same curve."""
 FLAG_COLUMNS = ("is_estimate", "is_coarse")
 """Older files lack these columns, and have no values for estimated curves."""
-PAPER_STYLE: dict[Any, Any] = {
-    "font.size": 8,
-    "axes.titlesize": 8,
-    "axes.labelsize": 8,
-    "legend.fontsize": 7,
-    "xtick.labelsize": 7,
-    "ytick.labelsize": 7,
-    "axes.linewidth": 0.6,
-    "pdf.fonttype": 42,  # Embed TrueType fonts, because conferences reject Type 3 fonts.
-    "ps.fonttype": 42,
-    "svg.fonttype": "none",
-    "svg.hashsalt": "pixel-quorum",
-}
 Y_LABELS = {
     "probability": "probability of the target",
     "top1": "accuracy",
     "log_odds": "log-odds of the target",
 }
 PIXEL_ACTIONS = {"insertion": "inserted", "deletion": "deleted"}
-METADATA_WITHOUT_DATE = {
-    "pdf": {"CreationDate": None},
-    "svg": {"Date": None},
-    "png": {},
-    "jpg": None,
-    "jpeg": None,
-}
-LEGEND_CHARACTERS_PER_INCH = 14
-LEGEND_ROW_HEIGHT_INCHES = 0.15
-MAX_STRONG_BANDS = 5
-"""A panel with more lines draws their intervals fainter, so that no band hides a line."""
 
 
 class FigureLabels(NamedTuple):
@@ -194,20 +165,6 @@ def _name_line(curve: MeanCurve, labels: Sequence[str], styles: MethodStyles) ->
     return ChartLine(styles.format_title(shorten_title(curve.name.title, labels)), [curve])
 
 
-def render_figure_files(
-    figure: Figure, formats: Sequence[str], dpi: int
-) -> Iterator[tuple[str, bytes]]:
-    """Yield the extension and the bytes of a figure in each format. The bytes are reproducible."""
-    for extension in formats:
-        buffer = io.BytesIO()
-        with matplotlib.rc_context(PAPER_STYLE), warnings.catch_warnings():
-            # A character that the font lacks is drawn as a box, which needs no further warning.
-            warnings.filterwarnings("ignore", "Glyph .* missing")
-            metadata = METADATA_WITHOUT_DATE[extension]
-            figure.savefig(buffer, format=extension, dpi=dpi, metadata=metadata)
-        yield extension, buffer.getvalue()
-
-
 def draw_charts(
     charts: Sequence[CurveChart],
     width_inches: float,
@@ -218,55 +175,16 @@ def draw_charts(
 
     A method has the same line style in all figures that share their `related_charts`.
     """
-    styles = _assign_styles(related_charts or charts, method_styles)
-    with matplotlib.rc_context(PAPER_STYLE):
-        height_inches = 0.72 * width_inches / len(charts)
-        figure = Figure(figsize=(width_inches, height_inches), layout="constrained")
-        panels = figure.subplots(1, len(charts), sharey=True, squeeze=False)[0]
-        lines: dict[str, Artist] = {}
-        for panel, chart in zip(panels, charts, strict=True):
-            lines |= _draw_panel(panel, chart, styles)
-        panels[0].set_ylabel(Y_LABELS[charts[0].quantity])
-        add_legend(figure, list(lines.values()))
-    return figure
-
-
-def _assign_styles(
-    charts: Sequence[CurveChart], method_styles: MethodStyles
-) -> dict[GroupName, dict[str, Any]]:
-    names = list(dict.fromkeys(curve.name for chart in charts for curve in chart.curves))
-    return dict(zip(names, method_styles.assign_line_styles(names), strict=True))
-
-
-def _draw_panel(
-    panel: Axes, chart: CurveChart, styles: Mapping[GroupName, dict[str, Any]]
-) -> dict[str, Artist]:
-    """Plot curves with their intervals, and return the lines by title for the legend."""
-    lines: dict[str, Artist] = {}
-    alpha = 0.15 if len(chart.lines) <= MAX_STRONG_BANDS else 0.05
-    for name, (curve,), _ in chart.lines:
-        style = styles[curve.name] | {"markersize": 2.5, "label": figures.escape_math(name)}
-        band = curve.band
-        (lines[curve.name.title],) = panel.plot(curve.x_G, band.mean_G, lw=1.1, **style)
-        panel.fill_between(
-            curve.x_G, band.low_G, band.high_G, color=style["color"], alpha=alpha, lw=0
-        )
-    title = figures.escape_math(mark_estimates(chart.heading, chart.curves))
-    x_label = f"fraction of pixels {PIXEL_ACTIONS[chart.objective]}"
-    panel.set(xlabel=x_label, xlim=(0, 1), title=title)
-    panel.grid(alpha=0.25, lw=0.4)
-    return lines
-
-
-def add_legend(figure: Figure, lines: Collection[Artist]) -> None:
-    """Add a legend below all panels with as many columns as fit, and enlarge the figure by it."""
-    if not lines:
-        return
-    labels = [str(line.get_label()) for line in lines]
-    column_width = max(map(len, labels)) + 6
-    max_columns = int(figure.get_figwidth() * LEGEND_CHARACTERS_PER_INCH / column_width)
-    n_columns = max(1, min(len(lines), max_columns))
-    n_rows = math.ceil(len(lines) / n_columns)
-    figure.set_figheight(figure.get_figheight() + LEGEND_ROW_HEIGHT_INCHES * n_rows)
-    with matplotlib.rc_context(PAPER_STYLE):
-        figure.legend(lines, labels, loc="outside lower center", ncols=n_columns, frameon=False)
+    names = [curve.name for chart in related_charts or charts for curve in chart.curves]
+    styles = dict(zip(names, method_styles.assign_line_styles(names), strict=True))
+    plots = []
+    for chart in charts:
+        series = [
+            Series(name, x.x_G, x.band.mean_G, x.band.low_G, x.band.high_G, style=styles[x.name])
+            for name, (x,), _ in chart.lines
+        ]
+        title = mark_estimates(chart.heading, chart.curves)
+        x_label = f"fraction of pixels {PIXEL_ACTIONS[chart.objective]}"
+        y_label = "" if plots else Y_LABELS[chart.quantity]
+        plots.append(Plot(title, series, x_label, y_label, x_range=(0, 1)))
+    return figures.draw_figure([Grid([plots], shares_y=True)], width_inches)

@@ -9,7 +9,7 @@ from markupsafe import Markup
 
 from .document import Document
 from .encoding import encode_rgb_image
-from .figures import draw_chart
+from .grid import Grid
 
 if TYPE_CHECKING:
     import jinja2
@@ -23,6 +23,15 @@ def render_document(document: Document, headline: str = "") -> Markup:
     """Render all blocks that the page shows, for a section that needs no template of its own."""
     template = Path(__file__).with_name("document.html")
     return render_template(template, document=document, headline=headline)
+
+
+def render_grid(grid: Grid) -> Markup:
+    """Render a grid of plots as SVG elements, or a grid of pictures as a table."""
+    from .figures import render_page_plot  # Workers must not import Matplotlib.
+
+    plots = [render_page_plot(plot, grid.title) for plot in grid.plots]
+    template = Path(__file__).with_name("grid.html")
+    return render_template(template, grid=grid, plots=plots, encode=encode_rgb_image)
 
 
 def render_template(template: Path, **values: Any) -> Markup:
@@ -42,7 +51,7 @@ def _build_environment(folder: Path) -> jinja2.Environment:
         loader=loader, autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True
     )
     limits = {"MAX_TABLE_ROWS": MAX_TABLE_ROWS, "MAX_PICTURES": MAX_PICTURES}
-    environment.globals.update(limits, draw_chart=draw_chart, encode_picture=_encode_picture)
+    environment.globals.update(limits, render_grid=render_grid, encode_picture=_encode_picture)
     return environment
 
 

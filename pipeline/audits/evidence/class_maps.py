@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...analysis.report import encoding, figures
+from ...analysis.report import encoding, overlays
 from ...analysis.report.image_reader import RunImageReader
 from ...core.system.name_hashes import hash_name
 from ...inference.players import View
@@ -116,7 +116,7 @@ def draw_class_map(
     frequency_HW = class_map.frequency_N[regions_HW]
     inside, object_share = np.mean(shares, 0).tolist() if shares else (None, None)
     return {
-        "image": encoding.encode_rgb_image(figures.tint_image(np.mean(pictures, 0), frequency_HW)),
+        "image": encoding.encode_rgb_image(overlays.tint_image(np.mean(pictures, 0), frequency_HW)),
         "inside": inside,
         "object_share": object_share,
         "n_annotated": len(shares),

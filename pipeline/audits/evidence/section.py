@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...analysis.report import Section, encoding, figures
+from ...analysis.report import Section, encoding, overlays
 from ...analysis.report.gallery import Gallery
 from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...analysis.report.templates import render_template
@@ -163,7 +163,7 @@ def _draw_sets(
         if row["removal"]:
             visible["removal"] = ~np.isin(regions_HW, row["removal"])
         pictures = {
-            name: figures.highlight_image(reader.pixels_HWC, visible_HW)
+            name: overlays.highlight_image(reader.pixels_HWC, visible_HW)
             for name, visible_HW in visible.items()
         }
         yield row, reader, pictures

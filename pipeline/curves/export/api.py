@@ -9,7 +9,7 @@ from itertools import chain
 
 import numpy as np
 
-from ...analysis.report.image_rows import IMAGE_COLUMNS
+from ...analysis.statistics import IMAGE_COLUMNS
 from ...core.components.limits import EXPORT_FORMATS, EXPORT_SIZES
 from ...core.storage import RunDir, Storage, open_rows
 from ...core.storage.parts import find_distinct_rows

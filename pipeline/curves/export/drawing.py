@@ -7,12 +7,12 @@ from copy import copy
 from dataclasses import dataclass, field
 from typing import Any
 
-import matplotlib
 import numpy as np
 from scipy.ndimage import gaussian_filter
 
 from ...analysis.projection import get_original_size, project_to_original
 from ...analysis.report.image_reader import GalleryRow, RunImageReader
+from ...analysis.report.overlays import blend_heatmap
 from ...core.components import build_component
 from ...core.storage import RunDir
 from ...core.storage.provenance import StoredSettings
@@ -28,8 +28,6 @@ REQUIRED_COLUMNS = [
     *("status", "prediction", "target", "n_players", "order", "details", "regions", "heat"),
     *("method_order", "scores", "own_value", "interaction"),
 ]
-OVERLAY_COLORMAP = matplotlib.colormaps["turbo"]
-OVERLAY_IMAGE_WEIGHT = 0.5
 OVERLAY_BLUR_PER_PLAYER_SIZE = 0.4
 """The standard deviation of an overlay's blur, relative to the side length of an average player."""
 
@@ -133,11 +131,11 @@ class MapRenderer:
         sigma = OVERLAY_BLUR_PER_PLAYER_SIZE * player_size
         heat_hw = gaussian_filter(heat_hw, sigma, mode="nearest")
         if not self._uses_original_size:
-            return _blend_heatmap(reader.pixels_HWC, heat_hw)
+            return blend_heatmap(reader.pixels_HWC, heat_hw)
         heat_HW, is_visible_HW = project_to_original(
             heat_hw, reader.preprocessing, get_original_size(reader), smooth=True
         )
-        overlay_HWC = _blend_heatmap(_read_original_pixels(reader), np.nan_to_num(heat_HW))
+        overlay_HWC = blend_heatmap(_read_original_pixels(reader), np.nan_to_num(heat_HW))
         return np.dstack([overlay_HWC, is_visible_HW])
 
     def _get_regions(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
@@ -199,13 +197,6 @@ def convert_order_to_heat(row: GalleryRow) -> np.ndarray:
     heat_N = np.zeros(row["n_players"], np.float32)
     heat_N[picks] = 1 - np.arange(len(picks)) / max(1, row["n_players"] - 1)
     return heat_N
-
-
-def _blend_heatmap(pixels_HWC: np.ndarray, heat_HW: np.ndarray) -> np.ndarray:
-    """Mix an image with the colours of a heatmap, which is stretched over the whole colour map."""
-    normalised_HW = (heat_HW - heat_HW.min()) / max(float(np.ptp(heat_HW)), 1e-12)
-    colours_HWC = OVERLAY_COLORMAP(normalised_HW)[..., :3]
-    return OVERLAY_IMAGE_WEIGHT * pixels_HWC + (1 - OVERLAY_IMAGE_WEIGHT) * colours_HWC
 
 
 def _read_original_pixels(reader: RunImageReader) -> np.ndarray:

@@ -1,16 +1,13 @@
 """Draw the images on which a method wins and loses most, with each method's map and score."""
 
 from collections.abc import Iterator, Sequence
-from textwrap import fill
 
-import matplotlib
 import numpy as np
-from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
 from ...analysis.report import figures
 from ...analysis.report.file_names import slugify_distinctly
-from ...analysis.report.paper import PAPER_STYLE
+from ...analysis.report.grid import Grid, Picture
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.differences import Contrast, Extreme
 from ..analysis.metric_grid import GridCell, GridMethod
@@ -21,9 +18,7 @@ from .method_pictures import draw_heatmap
 from .metric_table import MetricTable
 
 N_IMAGES = 6
-LABEL_LENGTH = 16
-MARGIN_INCHES = 0.55
-"""The room for the title and for the names of the classes."""
+MAX_CLASS_LENGTH = 32
 
 
 def draw_extremes(
@@ -52,13 +47,11 @@ def draw_extremes(
                 name = table.grid.shorten_title(contrast.method)
                 words = [kind, name, _name_table(table), column.metric, column.objective]
                 names += slugify_distinctly([" ".join(filter(None, words))], taken=names)
-                with matplotlib.rc_context(PAPER_STYLE):
-                    shown = extremes[:N_IMAGES]
-                    figure = _lay_out(table, contrast, kind, methods, len(shown), width_inches)
-                    for index, extreme in enumerate(shown):
-                        column_axes = figure.axes[index :: len(shown)]
-                        _draw_image(column_axes, extreme, table, contrast, methods, gallery)
-                yield names[-1], figure
+                grid = _build_grid(table, contrast, kind, extremes[:N_IMAGES], methods, gallery)
+                yield (
+                    names[-1],
+                    figures.draw_figure([grid], width_inches * grid.n_columns / N_IMAGES),
+                )
 
 
 def _name_table(table: MetricTable) -> str:
@@ -72,65 +65,45 @@ def _get_name(method: GridMethod) -> str:
     return next((cell.summary["method"] for cell in method.cells if cell.summary), method.title)
 
 
-def _lay_out(
+def _build_grid(
     table: MetricTable,
     contrast: Contrast,
     kind: str,
-    methods: Sequence[GridMethod],
-    n_images: int,
-    width_inches: float,
-) -> Figure:
-    """Return a figure with a row of empty axes for the images, and one for each method."""
-    n_rows = 1 + len(methods)
-    side_inches = (width_inches - MARGIN_INCHES) / N_IMAGES
-    width_inches, height_inches = (x * side_inches + MARGIN_INCHES for x in (n_images, n_rows))
-    figure = Figure(figsize=(width_inches, height_inches), layout="constrained")
-    all_axes = figure.subplots(n_rows, n_images, squeeze=False)
-    for axes in all_axes.flat:
-        axes.set(xticks=[], yticks=[], frame_on=False)
-    for axes, name in zip(
-        all_axes[:, 0], ["input and explained class", *map(table.name_method, methods)], strict=True
-    ):
-        axes.set_ylabel(figures.escape_math(fill(name, LABEL_LENGTH)))
-    first, second = map(table.name_method, (contrast.method, contrast.reference))
-    metric = table.titles[contrast.index] + ARROWS[contrast.column.sign]
-    title = f"Largest {kind} of {first} against {second}: {metric}"
-    title += f" ({_name_table(table)})" if table.label else ""
-    figure.suptitle(figures.escape_math(title), wrap=True)
-    return figure
-
-
-def _draw_image(
-    column_axes: Sequence[Axes],
-    extreme: Extreme,
-    table: MetricTable,
-    contrast: Contrast,
+    extremes: Sequence[Extreme],
     methods: Sequence[GridMethod],
     gallery: OrderGallery,
-) -> None:
-    """Fill a column with an image, and with the map and the score of each method."""
-    aggregate = table.aggregate
-    image = describe_image(aggregate, extreme)
-    stored_rows = aggregate.scores.scored_rows.stored_rows
-    rows = stored_rows.read_full_rows([tuple(image.values())]).to_pylist()
-    image_axes, *method_axes = column_axes
-    for axes, method in zip(method_axes, methods, strict=True):
-        cell = method.cells[contrast.index]
-        row = next((row for row in rows if _is_row_of_cell(row, cell)), None)
-        if row is None:
-            continue
-        reader = gallery.get_image_reader(row)
-        reader.read(image["shard"], image["key"])
-        axes.imshow(draw_heatmap(gallery.add_display_columns(row), reader))
-        score = _find_score(table, cell, extreme.row)
-        box = {"facecolor": "black", "edgecolor": "none", "pad": 1}
-        position = {"transform": axes.transAxes, "ha": "right", "va": "bottom"}
-        axes.text(0.98, 0.02, f"{score:.3f}", color="white", bbox=box, **position)
-        if method is contrast.method:
-            image_axes.imshow(reader.pixels_HWC)
-    target = aggregate.scores.row_columns["target_name"][extreme.row].as_py() or image["key"]
-    title = fill(target, LABEL_LENGTH, max_lines=2, placeholder="...")
-    image_axes.set_title(figures.escape_math(title))
+) -> Grid:
+    """Give each image a column, with the map and the score of each method below the image."""
+    aggregate, columns, targets = table.aggregate, [], []
+    for extreme in extremes:
+        image = describe_image(aggregate, extreme)
+        stored_rows = aggregate.scores.scored_rows.stored_rows
+        rows = stored_rows.read_full_rows([tuple(image.values())]).to_pylist()
+        column: list[Picture | None] = [None] * (1 + len(methods))
+        for number, method in enumerate(methods, start=1):
+            cell = method.cells[contrast.index]
+            if row := next((row for row in rows if _is_row_of_cell(row, cell)), None):
+                reader = gallery.get_image_reader(row)
+                reader.read(image["shard"], image["key"])
+                score = f"{_find_score(table, cell, extreme.row):.3f}"
+                column[number] = Picture(
+                    draw_heatmap(gallery.add_display_columns(row), reader), badge=score
+                )
+                if method is contrast.method:
+                    column[0] = Picture(reader.pixels_HWC)
+        columns.append(column)
+        targets.append(
+            aggregate.scores.row_columns["target_name"][extreme.row].as_py() or image["key"]
+        )
+    first, second = map(table.name_method, (contrast.method, contrast.reference))
+    metric = table.titles[contrast.index] + ARROWS[contrast.column.sign]
+    setup = f" ({_name_table(table)})" if table.label else ""
+    return Grid(
+        list(zip(*columns, strict=True)),
+        title=f"Largest {kind} of {first} against {second}: {metric}{setup}",
+        column_titles=[target[:MAX_CLASS_LENGTH] for target in targets],
+        row_titles=["input and explained class", *map(table.name_method, methods)],
+    )
 
 
 def _is_row_of_cell(row: dict[str, str], cell: GridCell) -> bool:

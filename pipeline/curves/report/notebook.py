@@ -11,17 +11,19 @@ from .mean_curves import build_metric_charts
 from .table_columns import TableColumns
 from .views import ResultViews
 
+CHART_WIDTH_INCHES = 4.75
+
 
 def render_notebook_html(views: ResultViews) -> str:
     """Render the tables, the best methods and the mean curves of each metric."""
     aggregate = views.aggregate
     columns = TableColumns(aggregate, views.metric_tables.values())
     charts, curves = [], []
-    for number, metric in enumerate(build_metric_charts(aggregate, columns)):
+    for number, metric in enumerate(build_metric_charts(aggregate, columns), start=1):
         if selected := [x for chart in metric.charts if (x := chart.select_first_curves()).lines]:
-            width = figures.FIGURE_WIDTH_INCHES * len(selected) / 2
+            width = CHART_WIDTH_INCHES * len(selected)
             figure = paper.draw_charts(selected, width, aggregate.styles)
-            charts.append((metric.setup, figures.render_svg(figure, str(number), "Mean curves")))
+            charts.append((metric.setup, figures.render_svg(figure, f"Mean curves {number}")))
             curves += [curve for chart in selected for curve in chart.curves]
     html = render_template(
         Path(__file__).with_suffix(".html"),

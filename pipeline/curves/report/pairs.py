@@ -15,7 +15,6 @@ from ...attribution.methods.pairs.details import DISTANCE_BANDS, SHARES, PairDet
 from ...core.system.counts import format_count
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.pairs import READ_OBJECTIVE, PairSummary
-from .image_figure import read_segmented_image
 from .pair_links import LINKS_LEGEND, describe_pairs, draw_links
 from .table_columns import TableColumns
 
@@ -158,6 +157,6 @@ def _draw_examples(
         pc.field("objective") == READ_OBJECTIVE
     )
     for row in rows.filter(is_own).to_pylist():
-        details, image = PairDetails.from_row(row), read_segmented_image(gallery, row)
-        if details and image:
-            yield _Example(row["key"], draw_links(*image, details), describe_pairs(details))
+        if (details := PairDetails.from_row(row)) and (reader := gallery.read_image(row)):
+            picture_HWC = draw_links(reader.pixels_HWC, reader.compute_regions(row), details)
+            yield _Example(row["key"], picture_HWC, describe_pairs(details))

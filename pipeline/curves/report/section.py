@@ -14,11 +14,12 @@ import numpy as np
 import pyarrow as pa
 from markupsafe import Markup
 
-from ...analysis.report import Section, figures
+from ...analysis.report import Section
 from ...analysis.report.content import describe_estimates
 from ...analysis.report.gallery import Gallery
 from ...analysis.report.glossary import explain_headings
-from ...analysis.report.templates import render_template
+from ...analysis.report.grid import Grid
+from ...analysis.report.templates import render_grid, render_template
 from ...attribution.methods.base import MethodTraits
 from ...core.storage import RunDir
 from ...studies.base import AggregationOptions
@@ -34,9 +35,8 @@ from .gallery_scores import collect_scores, describe_columns
 from .gallery_tiles import OrderGallery, build_tiles
 from .interactions import build_interaction_views, list_example_images
 from .mean_curves import MetricCharts, build_metric_charts
-from .method_pictures import PictureLine, draw_images_by_methods
+from .method_pictures import draw_images_by_methods, draw_mosaics_by_methods
 from .metric_table import shows_main_table
-from .mosaic_pictures import draw_mosaics_by_methods
 from .pair_links import LINKS_LEGEND
 from .pairs import PairView, build_pair_views
 from .protocol import describe_protocol
@@ -47,12 +47,11 @@ from .tables import (
     format_published_sources,
     split_by_metric,
 )
-from .trade_offs import Plot, build_cost_plots, build_parameter_plots, draw_plot
+from .trade_offs import build_cost_grids, build_parameter_grids
 from .views import ResultViews
 
 MAX_PICTURED_GRIDS = 4
 """A large sweep shows images by methods and plots only for its first cells."""
-PLOT_WIDTH_INCHES = 8
 
 
 def build_section(
@@ -88,15 +87,14 @@ def build_section(
     gallery = OrderGallery(run, aggregate.names, options.plugins, name_column)
     metric_charts = build_metric_charts(aggregate, columns)
     pair_views = build_pair_views(aggregate, columns, gallery if n_gallery_images else None)
+    pictured = list(views.metric_tables.values())[:MAX_PICTURED_GRIDS]
     pictures = {
         kind: [
-            draw(stored_rows, grid, gallery, n_gallery_images * (number < MAX_PICTURED_GRIDS))
-            for number, grid in enumerate(aggregate.metric_grids)
+            (table.label, render_grid(grid))
+            for table in pictured
+            if (grid := draw(stored_rows, table, gallery, n_gallery_images)).rows
         ]
-        for kind, draw in {
-            "images": draw_images_by_methods,
-            "mosaics": draw_mosaics_by_methods,
-        }.items()
+        for kind, draw in (("images", draw_images_by_methods), ("mosaics", draw_mosaics_by_methods))
     }
     protocols = _build_protocols(views, gallery if n_gallery_images else None)
     scores = collect_scores(aggregate, columns, images) if images else {}
@@ -161,7 +159,7 @@ def _render_html(
     columns: TableColumns,
     metric_charts: Sequence[MetricCharts],
     pair_views: Sequence[PairView],
-    picture_lines: Mapping[str, Sequence[Sequence[PictureLine]]],
+    pictures: Mapping[str, Sequence[tuple[str, Markup]]],
     protocols: Sequence[_Protocol],
 ) -> Markup:
     """Fill the template section.html."""
@@ -179,12 +177,12 @@ def _render_html(
         edit_lines=edits.describe_edits(aggregate.edits, views.metric_tables.values()),
         metric_charts=metric_charts,
         estimates_note=describe_estimates([x for metric in metric_charts for x in metric.curves]),
-        picture_lines=picture_lines,
-        parameter_plots=_render_plots(aggregate, build_parameter_plots(aggregate)),
-        cost_plots=_render_plots(aggregate, build_cost_plots(views.metric_tables)),
+        pictures=pictures,
+        parameter_plots=_render_plots(build_parameter_grids(aggregate)),
+        cost_plots=_render_plots(build_cost_grids(views.metric_tables)),
         has_searches=any(MethodTraits(x.method).searches for x in aggregate.settings.values()),
         protocols=protocols,
-        has_gallery=any(picture_lines["images"]),
+        has_gallery=bool(pictures["images"]),
         interactions=list(build_interaction_views(aggregate, views.findings)),
         pair_views=pair_views,
         links_legend=LINKS_LEGEND,
@@ -197,16 +195,13 @@ def _render_html(
     )
 
 
-def _render_plots(aggregate: CurvesAggregate, plots: Sequence[Plot]) -> list[tuple[Markup, str]]:
-    """Draw the first plots, and return each with its caption."""
-    rendered = []
-    for plot in plots[:MAX_PICTURED_GRIDS]:
-        figure = draw_plot(plot, aggregate.styles.colours, PLOT_WIDTH_INCHES)
-        caption = plot.caption
-        if len(plots) > len(rendered) + 1 == MAX_PICTURED_GRIDS:
-            caption += f" The command pixel-quorum figures draws all {len(plots)} such plots."
-        rendered.append((figures.render_svg(figure, plot.stem, plot.caption), caption))
-    return rendered
+def _render_plots(grids: Mapping[str, Grid]) -> list[tuple[str, Markup]]:
+    """Draw the first grids, and return each after its title."""
+    shown = list(grids.values())[:MAX_PICTURED_GRIDS]
+    if len(grids) > len(shown):
+        note = f"The command pixel-quorum figures draws all {len(grids)} such plots."
+        shown[-1] = replace(shown[-1], caption=f"{shown[-1].caption} {note}")
+    return [(grid.title, render_grid(grid)) for grid in shown]
 
 
 def _place_verdicts(

@@ -1,97 +1,71 @@
 """Plot each metric against a swept number, and against the measured cost of the methods."""
 
 import math
-import re
-import textwrap
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import cycle
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import batched
+from typing import Any
 
-import numpy as np
-
-from ...analysis.report import figures
 from ...analysis.report.file_names import slugify_distinctly
+from ...analysis.report.grid import Grid, Plot, Series
+from ...analysis.report.method_styles import MARKERS
 from ...runtime.sweep.cell_names import name_cells
 from ..analysis.aggregate import CurvesAggregate, TableAggregate
 from ..analysis.cells import Cell, MetricRankings, Ranking
-from ..analysis.metric_grid import GridMethod
-from .cells import ARROWS, OPTIMISED_MARK, name_metric
+from ..analysis.magnitudes import MAGNITUDES_MARK, mark_magnitudes
+from .cells import ARROWS, OPTIMISED_MARK, OPTIMISED_NOTE, name_metric
 from .details import list_orders
 from .metric_table import MetricTable
 
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
-
 MIN_METHODS_FOR_COSTS = 3
 """Outside a sweep, the table shows the costs of fewer methods than this, besides the controls."""
-MAX_PANELS_PER_ROW = 4
-PANEL_HEIGHT_INCHES = 1.65
-TITLE_CHARACTERS_PER_INCH = 14
-SHIFT_POINTS = 2.5
-MAX_SPREAD_POINTS = 14
-MAX_LABELLED_VALUES = 6
-MIN_LOGARITHMIC_RATIO = 30
-"""An axis is logarithmic if its largest value is so many times its smallest positive value."""
+MAX_PLOTS_PER_ROW = 4
+MARK_NOTES = {
+    OPTIMISED_MARK: OPTIMISED_NOTE,
+    MAGNITUDES_MARK: f"{MAGNITUDES_MARK} marks a metric that reads a heatmap's magnitudes.",
+}
 
 
-class Point(NamedTuple):
-    """A mean with its interval."""
+class _PointStyles:
+    """Gives a method the same colour and marker in all plots, and its variants other markers."""
 
-    x: float
-    mean: float
-    low: float
-    high: float
+    def __init__(self, colours: Mapping[str, str]):
+        self._colours = colours
+        self._variants: dict[str, dict[str, int]] = {}
 
-
-class Series(NamedTuple):
-    """The points of one method. `is_constant` says that the swept number does not concern it."""
-
-    name: str
-    method: str
-    points: Sequence[Point]
-    is_constant: bool = False
-
-
-class Panel(NamedTuple):
-    """One metric, or one of its curves, against one quantity."""
-
-    title: str
-    x_label: str
-    series: Sequence[Series]
+    def choose(self, method: str, name: str) -> dict[str, Any]:
+        """Return the style of the variant `name`."""
+        variants = self._variants.setdefault(method, {})
+        number = [*self._colours, method].index(method) + variants.setdefault(name, len(variants))
+        return {
+            "color": self._colours.get(method, "black"),
+            "marker": MARKERS[number % len(MARKERS)],
+        }
 
 
-class Plot(NamedTuple):
-    """The content of one figure. `stem` is its file name without the extension."""
+def build_parameter_grids(
+    aggregate: CurvesAggregate, only: Collection[str] = ()
+) -> dict[str, Grid]:
+    """Build a grid for each swept number and each combination of the other swept settings.
 
-    stem: str
-    caption: str
-    panels: Sequence[Panel]
-    heading: str = ""
-
-    def select_methods(self, methods: Collection[str]) -> Plot:
-        """Keep only some methods, and the panels that have any of them."""
-        panels = (
-            panel._replace(series=[x for x in panel.series if x.method in methods])
-            for panel in self.panels
-        )
-        return self._replace(panels=[panel for panel in panels if panel.series])
-
-
-def build_parameter_plots(aggregate: CurvesAggregate) -> list[Plot]:
-    """Build a plot for each swept number and each combination of the other swept settings."""
-    panels: dict[tuple[str, str], list[Panel]] = {}
+    The keys are file names. If `only` names methods, the others are left out.
+    """
+    plots: dict[tuple[str, str], list[Plot]] = {}
+    styles = _PointStyles(aggregate.styles.colours)
     for metric in aggregate.metric_rankings:
         for (option, context), cells in _group_cells(metric.cells).items():
             for ranking in metric.rankings:
-                if panel := _build_parameter_panel(aggregate, metric, ranking, option, cells):
-                    panels.setdefault((option, context), []).append(panel)
-    stems = slugify_distinctly(f"sweep {option} {context}" for option, context in panels)
-    bars = _describe_bars(aggregate)
-    return [
-        Plot(stem, f"The means against {option}{f' for {context}' * bool(context)}. {bars}", own)
-        for stem, ((option, context), own) in zip(stems, panels.items(), strict=True)
-    ]
+                scored = {x: cell for x, cell in cells.items() if cell.name in ranking.results}
+                if series := list(_iter_lines(aggregate, metric, ranking, scored, styles, only)):
+                    title = _name_plot(
+                        aggregate, metric, ranking, next(iter(scored.values())), series
+                    )
+                    plot = Plot(title, series, option.split(".")[-1])
+                    plots.setdefault((option, context), []).append(plot)
+    stems = slugify_distinctly(f"sweep {option} {context}" for option, context in plots)
+    return {
+        stem: _arrange(aggregate, [own], context, f"The means against {option}.")
+        for stem, ((option, context), own) in zip(stems, plots.items(), strict=True)
+    }
 
 
 def _group_cells(cells: Sequence[Cell]) -> dict[tuple[str, str], dict[float, Cell]]:
@@ -118,37 +92,65 @@ def _parse_number(text: str) -> float:
         return math.nan
 
 
-def _build_parameter_panel(
+def _iter_lines(
     aggregate: CurvesAggregate,
     metric: MetricRankings,
     ranking: Ranking,
-    option: str,
     cells: Mapping[float, Cell],
-) -> Panel | None:
-    """Build the lines of all methods, except for the controls that the tables fold."""
+    styles: _PointStyles,
+    only: Collection[str],
+) -> Iterator[Series]:
+    """Yield the line of each method, except for the controls that the tables fold.
+
+    The line is dashed if the swept number does not concern its method.
+    """
     is_folded = any(grid.controls for grid in aggregate.metric_grids)
-    scored = {x: cell for x, cell in cells.items() if cell.name in ranking.results}
-    series = []
-    for method in ranking.methods:
-        found = ((x, ranking.results[cell.name].get(method)) for x, cell in scored.items())
+    columns = [x for x in metric.columns if x.labels.objective == ranking.objective]
+    optimised = {
+        y for c in columns for x in c.cells.values() if x.is_optimised for y in x.fingerprints
+    }
+    for title in ranking.methods:
+        method, name = title.partition(", ")[0], aggregate.styles.format_title(title)
+        found = ((x, ranking.results[cell.name].get(title)) for x, cell in cells.items())
         results = {x: result for x, result in found if result}
-        if results and not (is_folded and method in ranking.controls):
-            points = [Point(x, y.mean, y.low, y.high) for x, y in results.items()]
-            is_constant = len({y.fingerprints for y in results.values()}) == 1 < len(results)
-            name = aggregate.styles.format_title(method)
-            series.append(Series(name, method.partition(", ")[0], points, is_constant))
-    if not series:
-        return None
-    first = next(iter(scored.values()))
-    title = name_metric(aggregate, first.fingerprints).strip('"')
-    title += ARROWS[first.groups[ranking.objective].sign]
-    return Panel(f"{ranking.objective} " * metric.has_curve + title, option.split(".")[-1], series)
+        if (
+            not results
+            or (is_folded and title in ranking.controls)
+            or (only and method not in only)
+        ):
+            continue
+        values = zip(*((y.mean, y.low, y.high) for y in results.values()), strict=True)
+        fingerprints = {y.fingerprints[0] for y in results.values()}
+        mark, style = OPTIMISED_MARK * bool(fingerprints & optimised), styles.choose(method, name)
+        if len(fingerprints) == 1 < len(results):
+            style |= {"marker": "", "linestyle": "--"}
+        kind = "points" if style["marker"] else "line"
+        yield Series(name, list(results), *values, kind=kind, style=style, mark=mark)
 
 
-def build_cost_plots(tables: Mapping[str, MetricTable]) -> list[Plot]:
+def _name_plot(
+    aggregate: CurvesAggregate,
+    metric: MetricRankings,
+    ranking: Ranking,
+    cell: Cell,
+    series: Sequence[Series],
+) -> str:
+    """Return the heading of the main table's column."""
+    own = cell.fingerprints
+    title = f"{ranking.objective} " * metric.has_curve + name_metric(aggregate, own).strip('"')
+    title += max(x.mark for x in series) + ARROWS[cell.groups[ranking.objective].sign]
+    return title + mark_magnitudes(
+        x.summary for x in aggregate.groups if x.summary["fingerprint"] in own
+    )
+
+
+def build_cost_grids(
+    tables: Mapping[str, MetricTable], only: Collection[str] = ()
+) -> dict[str, Grid]:
     """Build the plots against passes and against seconds. `cost_2` belongs to `results_2`."""
-    plots = []
+    grids, styles = {}, None
     for stem, table in tables.items():
+        styles = styles or _PointStyles(table.aggregate.styles.colours)
         methods = table.grid.listed_methods
         n_asking = sum(not method.is_control for method in methods)
         is_sweep = bool(table.aggregate.cell_index.fingerprints)
@@ -158,132 +160,55 @@ def build_cost_plots(tables: Mapping[str, MetricTable]) -> list[Plot]:
             "forward passes per image": [method.forwards for method in methods],
             "seconds per image": [sum(x["seconds"] for x in list_orders(y)) for y in methods],
         }
-        panels = [
-            Panel(_name_cost_panel(table, index), label, series)
-            for label, own_costs in costs.items()
-            for index in range(len(table.grid.columns))
-            if (series := list(_iter_cost_series(table, index, methods, own_costs)))
-        ]
+        rows = [list(_iter_cost_plots(table, *own, styles, only)) for own in costs.items()]
         caption = (
             f"{table.subject} The means against the cost of each method, without the scoring. "
-            f"{_describe_bars(table.aggregate)} The seconds depend on the device and on its load."
+            "The seconds depend on the device and on its load."
         )
-        if any(OPTIMISED_MARK in panel.title for panel in panels):
-            caption += f" {OPTIMISED_MARK} marks a curve that a search has optimised."
-        heading = table.grid.subject.models if len(tables) > 1 else ""
-        plots += [Plot(stem.replace("results", "cost"), caption, panels, heading)] * bool(panels)
-    return plots
-
-
-def _name_cost_panel(table: MetricTable, index: int) -> str:
-    is_optimised = any(method.cells[index].is_optimised for method in table.grid.listed_methods)
-    mark = OPTIMISED_MARK * is_optimised
-    return table.titles[index] + mark + ARROWS[table.grid.columns[index].sign]
-
-
-def _iter_cost_series(
-    table: MetricTable, column: int, methods: Sequence[GridMethod], costs: Sequence[float]
-) -> Iterator[Series]:
-    for method, cost in zip(methods, costs, strict=True):
-        cell = method.cells[column]
-        if math.isfinite(cell.mean) and math.isfinite(cost):
-            point = Point(cost, cell.mean, cell.low, cell.high)
-            yield Series(table.name_method(method), method.title.partition(", ")[0], [point])
-
-
-def _describe_bars(aggregate: TableAggregate) -> str:
-    return f"The bars are {100 * aggregate.confidence:g}% intervals, set slightly apart."
-
-
-def draw_plot(plot: Plot, colours: Mapping[str, str], width_inches: float) -> Figure:
-    """Draw the panels above a shared legend. Each quantity of the x-axis begins a new row."""
-    import matplotlib
-    from matplotlib.figure import Figure
-
-    from ...analysis.report import paper
-
-    by_label: dict[str, list[Panel]] = {}
-    for panel in plot.panels:
-        by_label.setdefault(panel.x_label, []).append(panel)
-    n_panels = max(map(len, by_label.values()))
-    n_columns = math.ceil(n_panels / math.ceil(n_panels / MAX_PANELS_PER_ROW))
-    rows = [x[i : i + n_columns] for x in by_label.values() for i in range(0, len(x), n_columns)]
-    methods = {series.name: series.method for panel in plot.panels for series in panel.series}
-    styles = {
-        name: {"color": colours.get(method, "black"), "marker": marker, "markersize": 3.5}
-        for (name, method), marker in zip(methods.items(), cycle(figures.MARKERS[1:]))
-    }
-    width_inches /= 2 if n_columns == 1 else 1
-    title_width = int(TITLE_CHARACTERS_PER_INCH * width_inches / n_columns)
-    with matplotlib.rc_context(paper.PAPER_STYLE):
-        size = width_inches, PANEL_HEIGHT_INCHES * len(rows)
-        figure, lines = Figure(figsize=size, layout="constrained"), {}
-        for i, row in enumerate(rows):
-            for j, panel in enumerate(row):
-                axes = figure.add_subplot(len(rows), n_columns, i * n_columns + j + 1)
-                lines |= _draw_panel(axes, panel, styles)
-                title = textwrap.fill(re.sub(" (?=[↑↓])", "\u00a0", panel.title), title_width)
-                axes.set_title(figures.escape_math(title))
-        if plot.heading:
-            figure.suptitle(figures.escape_math(plot.heading))
-        paper.add_legend(figure, list(lines.values()))
-    return figure
-
-
-def _draw_panel(axes: Axes, panel: Panel, styles: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
-    """Draw the means with their intervals, and return the lines by name for the legend."""
-    from matplotlib.transforms import offset_copy
-
-    lines = {}
-    for series, shift in zip(panel.series, _spread_equal_positions(panel.series), strict=True):
-        x_P, mean_P, low_P, high_P = np.array(series.points).T
-        style = styles[series.name] | {"lw": 1.1, "label": figures.escape_math(series.name)}
-        transform = offset_copy(
-            axes.transData, cast("Figure", axes.figure), x=shift, units="points"
-        )
-        if series.is_constant:
-            style |= {"marker": "", "linestyle": "--"}
-            axes.fill_between(x_P, low_P, high_P, color=style["color"], alpha=0.08, lw=0)
-        else:
-            style |= {"linestyle": "-" if len(x_P) > 1 else ""}
-            bars = axes.vlines(x_P, low_P, high_P, color=style["color"], lw=0.8, alpha=0.7)
-            bars.set_transform(transform)
-        (lines[series.name],) = axes.plot(x_P, mean_P, **style)
-        lines[series.name].set_transform(transform)
-    is_swept = any(len(series.points) > 1 for series in panel.series)
-    _scale_axis(axes, {point.x for x in panel.series for point in x.points}, is_swept=is_swept)
-    axes.margins(x=0.08)
-    axes.set_xlabel(panel.x_label)
-    axes.grid(alpha=0.25, lw=0.4)
-    return lines
-
-
-def _spread_equal_positions(all_series: Sequence[Series]) -> list[float]:
-    """Return a small horizontal shift in points for each series, so that no bar hides another."""
-    starts = [None if series.is_constant else series.points[0].x for series in all_series]
-    shifts = []
-    for index, start in enumerate(starts):
-        n_equal = starts.count(start)
-        step = 0 if start is None else min(SHIFT_POINTS, MAX_SPREAD_POINTS / n_equal)
-        shifts.append(step * (starts[:index].count(start) - (n_equal - 1) / 2))
-    return shifts
-
-
-def _scale_axis(axes: Axes, values: Iterable[float], *, is_swept: bool) -> None:
-    """Use a logarithmic axis for a wide range, with a linear part if it must show 0."""
-    ordered = sorted(values)
-    smallest = next((x for x in ordered if x > 0), math.inf)
-    if ordered[0] >= 0 and ordered[-1] >= MIN_LOGARITHMIC_RATIO * smallest:
-        if ordered[0] > 0:
-            axes.set_xscale("log")
-        else:
-            axes.set_xscale(
-                "symlog", linthresh=10 ** math.floor(math.log10(smallest)), linscale=0.7
+        if any(rows):
+            grids[stem.replace("results", "cost")] = _arrange(
+                table.aggregate, rows, table.label, caption
             )
-            axes.autoscale_view()
-        axes.xaxis.set_major_formatter("{x:g}")
-        axes.minorticks_off()
-        if is_swept and len(ordered) <= MAX_LABELLED_VALUES:
-            axes.set_xticks(ordered)
-    elif all(float(x).is_integer() for x in ordered):
-        axes.locator_params(axis="x", integer=True, min_n_ticks=1)
+    return grids
+
+
+def _iter_cost_plots(
+    table: MetricTable,
+    x_label: str,
+    costs: Sequence[float],
+    styles: _PointStyles,
+    only: Collection[str],
+) -> Iterator[Plot]:
+    """Yield a plot for each column that has a mean, with a point for each method."""
+    for index, column in enumerate(table.grid.columns):
+        series = []
+        for row, cost in zip(table.grid.listed_methods, costs, strict=True):
+            cell, method, name = (
+                row.cells[index],
+                row.title.partition(", ")[0],
+                table.name_method(row),
+            )
+            if math.isfinite(cell.mean + cost) and (not only or method in only):
+                point = [cost], [cell.mean], [cell.low], [cell.high]
+                style = styles.choose(method, name) | {"linestyle": ""}
+                mark = OPTIMISED_MARK * cell.is_optimised
+                series.append(Series(name, *point, kind="points", style=style, mark=mark))
+        if series:
+            title = table.titles[index] + max(x.mark for x in series) + ARROWS[column.sign]
+            yield Plot(title + mark_magnitudes(column.summaries), series, x_label)
+
+
+def _arrange(
+    aggregate: TableAggregate, groups: Sequence[Sequence[Plot]], title: str, caption: str
+) -> Grid:
+    """Begin a new row with each group of plots, and explain the bars and the marks."""
+    n_plots = max(map(len, groups))
+    n_columns = math.ceil(n_plots / math.ceil(n_plots / MAX_PLOTS_PER_ROW))
+    titles = " ".join(plot.title for group in groups for plot in group)
+    sentences = [
+        caption,
+        f"The bars are {100 * aggregate.confidence:g}% intervals, set slightly apart.",
+        *(note for mark, note in MARK_NOTES.items() if mark in titles),
+    ]
+    rows = [row for group in groups for row in batched(group, n_columns, strict=False)]
+    return Grid(rows, title=title, caption=" ".join(sentences))

@@ -9,12 +9,14 @@ import torch
 from markupsafe import Markup
 from torch.nn.functional import adaptive_avg_pool2d
 
-from ...analysis.report import Section, encoding, figures, paper
+from ...analysis.report import Section, encoding
 from ...analysis.report.document import Chart, Document, Output, TableBlock
 from ...analysis.report.gallery import Gallery
+from ...analysis.report.grid import Grid, Plot, Series
 from ...analysis.report.image_reader import GalleryRow, RunImageReader
+from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.tables import Table, format_image_count, format_interval
-from ...analysis.report.templates import render_template
+from ...analysis.report.templates import render_grid, render_template
 from ...analysis.statistics import count_images
 from ...core.components.limits import MASK_CONTROLS
 from ...core.storage import RunDir
@@ -52,7 +54,6 @@ TRIAL_SIMILARITY_COLUMNS: ColumnFormats = {
 }
 MAX_DRAWN_CELLS_PER_SIDE = 56
 """The resolution at which the gallery draws a mask. That is enough, because masks are smooth."""
-PHI_AXIS_TICKS = (-10000, -1000, -100, -50, 0, 50, 100)
 
 
 def build_document(aggregate: MaskAggregate) -> Document:
@@ -165,43 +166,18 @@ def _build_gallery_items(
 
 def _draw_figure(groups: list[MaskGroup]) -> Markup:
     """Draw phi for the masks and their controls."""
-    figure, (axes,) = figures.create_panels(["phi: residual probability recovered, %"])
-    styles = figures.assign_line_styles([group.name for group in groups])
-    _plot_phi(axes, [group.summary for group in groups], styles)
-    paper.add_legend(figure, axes.get_legend_handles_labels()[0])
-    return figures.render_svg(figure, "undesirable", "phi of the masks and their controls")
-
-
-def _plot_phi(axes: Any, summaries: Sequence[Summary], styles: Sequence[Mapping[str, Any]]) -> None:
-    """Plot each method's phi with its interval, in one row for the mask and one per control."""
-    columns = ["phi", *(f"phi_{control}" for control in MASK_CONTROLS)]
-    row_positions = np.arange(len(columns))
-    method_offset = 0.8 / max(1, len(summaries))
-    for index, (summary, style) in enumerate(zip(summaries, styles, strict=True)):
-        means = np.array([summary[column] for column in columns])
-        bounds = np.array(
-            [[summary[f"{column}_{side}"] for column in columns] for side in ("low", "high")]
+    styles = MethodStyles().assign_line_styles([group.name for group in groups])
+    columns = {"phi": "mask"} | {f"phi_{x}": x.replace("_", "\n") for x in MASK_CONTROLS}
+    series = []
+    for group, style in zip(groups, styles, strict=True):
+        phi = ([group.summary[x + end] for x in columns] for end in ("", "_low", "_high"))
+        dots = {"color": style["color"], "marker": style["marker"] or "o", "linestyle": ""}
+        series.append(
+            Series(group.name.title, range(len(columns)), *phi, kind="points", style=dots)
         )
-        axes.errorbar(
-            means,
-            row_positions + method_offset * index,
-            xerr=np.abs(bounds - means),
-            color=style["color"],
-            fmt=style["marker"] or "o",
-            ms=4,
-            label=summary["title"],
-        )
-    axes.set_yticks(
-        row_positions + method_offset * (len(summaries) - 1) / 2,
-        ["mask", *(control.replace("_", " ") for control in MASK_CONTROLS)],
-    )
-    axes.invert_yaxis()
-    axes.set_xscale("symlog", linthresh=100)
-    # Setting the ticks widens the limits, so the limits are read before and restored after.
-    left_limit = min(axes.get_xlim()[0], -10)
-    axes.set_xticks(PHI_AXIS_TICKS, [str(tick) for tick in PHI_AXIS_TICKS])
-    axes.set_xlim(left_limit, 105)
-    axes.axvline(0, color="0.6", lw=0.8)
+    names = dict(enumerate(columns.values()))
+    plot = Plot("phi: residual probability recovered, %", series, x_names=names, y_linear_limit=100)
+    return render_grid(Grid([[plot]]))
 
 
 def _build_results_table(summaries: Sequence[Summary], label_columns: Sequence[str]) -> Table:

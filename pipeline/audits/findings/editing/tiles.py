@@ -8,7 +8,7 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from ....analysis.report import encoding, figures
+from ....analysis.report import encoding, overlays
 from ....inference.players import View
 
 TILE_SIDE_PIXELS = 112
@@ -18,7 +18,7 @@ def encode_tile(view: View, region_HW: Tensor | None = None) -> str:
     """Return a small copy of an image as a data URI, dimmed outside an optional region."""
     pixels_HWC = view.pixels_HWC / 255
     if region_HW is not None:
-        pixels_HWC = figures.highlight_image(pixels_HWC, region_HW.numpy())
+        pixels_HWC = overlays.highlight_image(pixels_HWC, region_HW.numpy())
     pixels_1CHW = torch.from_numpy(pixels_HWC).permute(2, 0, 1)[None]
     size = (TILE_SIDE_PIXELS, TILE_SIDE_PIXELS)
     tile_CHW = torch.nn.functional.interpolate(pixels_1CHW, size, mode="area")[0]

@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 import numpy as np
 
-from ....analysis.report import encoding, figures
+from ....analysis.report import encoding, overlays
 from ....analysis.report.image_reader import RunImageReader
 from ....analysis.report.templates import render_template
 from ..cues.result import Finding
@@ -117,7 +117,7 @@ def _highlight_regions(
             continue
         pixels_HWC = image_reader.pixels_HWC
         region_HW = upsample_cells_to_mask(cells_P, pixels_HWC.shape[:2])
-        yield row, (255 * figures.highlight_image(pixels_HWC, region_HW)).round().astype(np.uint8)
+        yield row, (255 * overlays.highlight_image(pixels_HWC, region_HW)).round().astype(np.uint8)
 
 
 def get_image_id(row: Mapping[str, Any]) -> tuple[str, str, str]:
