@@ -153,18 +153,15 @@ def test_a_confounder_blocks_only_if_it_can_explain_the_accuracy():
 
 
 @pytest.mark.parametrize("cue", ["size", "light"])
-def test_a_measured_confounder_is_stated_once_and_leads_the_advice(cue):
+def test_a_confounder_that_may_explain_the_accuracy_is_a_risk_and_leads_the_advice(cue):
     has_cue_n = TWO_CLASSES ^ (np.arange(200) < 24)
     pixels = np.random.default_rng(0).integers(0, 100, (200, 16, 16, 3), dtype=np.uint8)
     pixels[has_cue_n == 1] += 120
     verdict = judge_sizes(TWO_CLASSES, has_cue_n) if cue == "size" else judge_thumbnails(pixels)
     screen = " ".join(format_screen(verdict).split())
-    assert verdict.decision == "clear" and "No problem" not in screen
+    assert (verdict.decision, list_severities(verdict, "giveaways")) == ("risks", ["risk"])
     assert screen.count("88%, where guessing gives 50%. That may be enough to explain") == 1
-    assert "Inconclusive: confounders." in screen
-    result = verdict.checks["giveaways"]
-    texts = [result.reason, *(statement.text for statement in result.details)]
-    assert sum("alone, the label is guessed" in text for text in texts) == 1
+    assert verdict.checks["giveaways"].status == "failed"
     assert list_advice(verdict)[0].text.startswith("Audit images from another source")
 
 
@@ -182,7 +179,7 @@ def test_two_confounders_give_the_advice_on_another_source_once():
         thumbnail=[image.tobytes() for image in pixels],
     )
     verdict = judge_rows(TWO_CLASSES, predict(TWO_CLASSES), columns=columns)
-    assert list_severities(verdict, "giveaways") == ["blocker", "note"]
+    assert list_severities(verdict, "giveaways") == ["blocker", "risk"]
     (step,) = [step.text for step in list_advice(verdict) if "another source" in step.text]
     assert "image size" in step and "retrain" in step
 
@@ -237,7 +234,7 @@ def test_a_backdrop_with_many_exceptions_is_only_a_risk():
 
 def test_a_confounder_whose_interval_reaches_the_model_is_not_passed():
     check = judge_sizes(TWO_CLASSES, TWO_CLASSES ^ (np.arange(200) < 24)).checks["giveaways"]
-    assert (check.status, check.could_miss) == ("not_tested", "") and "88%" in check.reason
+    assert (check.status, check.could_miss) == ("failed", "") and "88%" in check.problems[0].text
 
 
 @pytest.mark.parametrize(("n_images", "status"), [(44, "not_tested"), (400, "passed")])

@@ -30,9 +30,9 @@ DOUBT = (
     "The centre tells the class as well as the corners do, so a texture or a scene that fills the "
     "picture cannot be told from a difference of the camera, the light or the stain."
 )
+DOUBTFUL_TITLE = "the colour alone may give the label away"
 OTHER_SOURCE = "Audit images from another source, such as another camera or site."
 OTHER_SOURCE_ADVICE = OTHER_SOURCE + " They show whether the model depends on {}."
-MAY_EXPLAIN = "That may be enough to explain most of the model's accuracy."
 
 
 class Giveaways(Check):
@@ -45,24 +45,19 @@ class Giveaways(Check):
 
     def run(self, verdict: Measurements) -> CheckResult:
         """Return a problem for the strongest property of each source."""
-        strongest: dict[str, Giveaway] = {}
-        for giveaway in verdict.giveaways:
-            strongest.setdefault(giveaway.source, giveaway)
-        problems = [_weigh_giveaway(verdict, giveaway) for giveaway in strongest.values()]
-        is_failed = any(problem.severity != "note" for problem in problems)
         properties = verdict.measured_properties
         doubtful = [x for x in properties if x.may_be_object and _can_explain(verdict, x)]
-        bound = max((entry.balanced_accuracy.high for entry in properties), default=None)
+        weaker = [x for x in properties if x.is_predictive or _is_risk(verdict, x)]
+        strongest: dict[str, Problem] = {}
+        for entry in (*verdict.giveaways, *doubtful, *weaker):
+            is_weighed = entry in verdict.giveaways or entry in doubtful
+            problem = (_weigh_giveaway if is_weighed else _state_giveaway)(verdict, entry)
+            strongest[entry.source] = min(strongest.get(entry.source, problem), problem, key=_rank)
+        problems = list(strongest.values())
+        is_failed = any(x.severity != "note" and x.title != DOUBTFUL_TITLE for x in problems)
         reason = "" if is_failed else DOUBT if doubtful else _explain_gap(verdict)
-        texts = map(describe_giveaway, verdict.giveaways)
-        details = [Statement(text) for text in texts if text not in reason]
-        problems += [_weigh_giveaway(verdict, entry) for entry in doubtful]
-        stated_sources = {*strongest, *(entry.source for entry in doubtful)}
-        for entry in properties:
-            is_open = entry.balanced_accuracy.low > entry.chance and _may_explain(verdict, entry)
-            if entry.source not in stated_sources and (entry.is_predictive or is_open):
-                stated_sources.add(entry.source)
-                problems.append(_note_giveaway(verdict, entry))
+        details = [Statement(describe_giveaway(entry)) for entry in verdict.giveaways]
+        bound = max((entry.balanced_accuracy.high for entry in properties), default=None)
         return CheckResult(
             problems=_drop_repeated_advice(problems),
             reason=reason,
@@ -94,10 +89,14 @@ def describe_giveaway(giveaway: Giveaway) -> str:
     ).strip()
 
 
+def _rank(problem: Problem) -> int:
+    return get_args(Severity).index(problem.severity)
+
+
 def _drop_repeated_advice(problems: Sequence[Problem]) -> list[Problem]:
     """Keep the advice to audit images from another source only on the most severe problem."""
     asking = [x for x in problems if x.step and x.step.text.startswith(OTHER_SOURCE)]
-    asking.sort(key=lambda problem: (get_args(Severity).index(problem.severity), -problem.cost))
+    asking.sort(key=lambda problem: (_rank(problem), -problem.cost))
     return [replace(x, step=None) if x in asking[1:] else x for x in problems]
 
 
@@ -113,7 +112,7 @@ def _explain_gap(verdict: Measurements) -> str:
         return "The search for confounders needs images of two classes."
     for entry in verdict.measured_properties:
         if _may_explain(verdict, entry):
-            return f"{describe_giveaway(entry)} {MAY_EXPLAIN}"
+            return f"{describe_giveaway(entry)} There are too few images to rule out a confounder."
     return ""
 
 
@@ -126,6 +125,11 @@ def _compute_harmful_accuracy(verdict: Measurements, giveaway: Giveaway) -> floa
 def _may_explain(verdict: Measurements, giveaway: Giveaway) -> bool:
     """Return whether the upper end of a property's interval could explain the accuracy."""
     return giveaway.balanced_accuracy.high >= _compute_harmful_accuracy(verdict, giveaway)
+
+
+def _is_risk(verdict: Measurements, giveaway: Giveaway) -> bool:
+    """Return whether a property certainly beats chance, and may explain the accuracy."""
+    return giveaway.balanced_accuracy.low > giveaway.chance and _may_explain(verdict, giveaway)
 
 
 def _explains_all(verdict: Measurements, giveaway: Giveaway) -> bool:
@@ -144,13 +148,13 @@ def _state_measurement(giveaway: Giveaway) -> str:
     )
 
 
-def _note_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
-    """State a measurement that is too weak or too uncertain to be a risk."""
+def _state_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
+    """State a measurement that is too weak or too uncertain to block the model."""
     meaning = "That is too little to explain the model's accuracy, but it may contribute."
-    if _may_explain(verdict, giveaway):
-        meaning = MAY_EXPLAIN
+    if is_risk := _is_risk(verdict, giveaway):
+        meaning = "That may be enough to explain most of the model's accuracy."
     return Problem(
-        severity="note",
+        severity="risk" if is_risk else "note",
         title="the data partly gives the label away",
         text=f"{_state_measurement(giveaway)} {meaning}",
         cost=giveaway.balanced_accuracy.value - giveaway.chance,
@@ -167,7 +171,7 @@ def _weigh_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
         finding.kind in CORNER_SHORTCUTS for finding in verdict.findings
     )
     if not can_explain and not is_used:
-        return _note_giveaway(verdict, giveaway)
+        return _state_giveaway(verdict, giveaway)
     text = _state_measurement(giveaway)
     first_step = OTHER_SOURCE_ADVICE.format(giveaway.description)
     if giveaway.singled_out_class is not None and not explains_all:
@@ -176,7 +180,7 @@ def _weigh_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
     if giveaway.may_be_object:
         return Problem(
             severity="risk",
-            title="the colour alone may give the label away",
+            title=DOUBTFUL_TITLE,
             text=f"{text} {DOUBT}",
             cost=accuracy - chance,
             pictures=pictures,
