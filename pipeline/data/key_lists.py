@@ -10,12 +10,13 @@ import numpy as np
 from ..errors import UsageError
 from .file_types import IMAGE_EXTENSIONS
 from .packers.entries import derive_key
+from .packers.list_formats import PATH_AND_LABEL
 from .parsing.strings import FIELD_PADDING, compose_accents, strip_quotes
 from .shard_index import ShardIndex
 
 _FIELD_SEPARATOR = re.compile(r"[ \t,;|]")
 _TAR_AND_KEY = re.compile(r"(\S.*?\.tar\"?)[ \t,;|]+(\S.*)")
-_PATH_AND_LABEL = re.compile(r"(.*[^\s,;|])[\s,;|]+\"?-?[0-9]+(?:[.,]0)?\"?")
+_KEY_AND_NUMBER = re.compile(r"(.*[^\s,;|])[\s,;|]+\"?-?[0-9]+(?:[.,][0-9]+)?\"?")
 _HEADING = re.compile(r"[^./\\\d]*")
 """Matches a title or a header, such as `image,label`, which looks like no file and no ID."""
 
@@ -35,8 +36,8 @@ class _PathReading(NamedTuple):
 class KeyList:
     """A parsed list of samples, which also tracks the lines that have matched a sample so far.
 
-    A line is either `<shard> <key>`, as `pixel-quorum select` writes it, or a path with an optional
-    label, as papers publish them: `001.Black_footed_Albatross/x.jpg 0`. A path matches a key if
+    A line is either `<shard> <key>`, as `pixel-quorum select` writes it, or a path with any further
+    fields, as papers publish them: `001.Black_footed_Albatross/x.jpg 0`. A path matches a key if
     either of them ends with the other. Fields may be quoted, and may be separated by the comma,
     semicolon or tab of a spreadsheet instead of a space.
     """
@@ -136,11 +137,13 @@ def _split_shard_and_key(line: str, shards: set[str]) -> tuple[str, str]:
 
 
 def _list_possible_keys(line: str) -> list[str]:
-    """List the keys that a line with a path and an optional label may mean, the likeliest first."""
-    match = _PATH_AND_LABEL.fullmatch(line)
-    paths = [strip_quotes(match[1])] if match else []
-    if not paths or not _has_image_extension(paths[0]):
-        paths.append(line)  # A trailing number may belong to the name instead of being a label.
+    """List the keys that a line with a path and further fields may mean, the likeliest first."""
+    if match := PATH_AND_LABEL.fullmatch(line):
+        paths = [match["path"], line] if _has_image_extension(line) else [match["path"]]
+    else:
+        paths = [line]  # A trailing number may belong to the name instead of being a field.
+        while match := _KEY_AND_NUMBER.fullmatch(paths[0]):
+            paths.insert(0, strip_quotes(match[1]))
     paths += [path.replace("\\", "/") for path in paths]
     return list(dict.fromkeys(map(_convert_path_to_key, paths)))
 

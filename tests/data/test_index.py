@@ -8,6 +8,7 @@ from collections import Counter
 import fsspec
 import numpy as np
 import pytest
+from webdataset.tariterators import tarfile_samples
 
 from pixel_quorum.core.system import retry
 from pixel_quorum.data import StorageUnavailableError, byte_ranges, members
@@ -107,6 +108,42 @@ def test_a_complete_tar_is_read_once_it_has_the_advised_end_marker(tar):
         load_refs(tar)
     os.truncate(tar, offset + size + 2048)
     assert list(load_refs(tar)) == list("abcde")
+
+
+@pytest.mark.parametrize("n_downloaded", [0, 512, 40_000, 2**16, 2**17 + 512])
+@pytest.mark.parametrize("size", [25 * tarfile.RECORDSIZE, 2**18])
+def test_an_unfinished_download_into_a_reserved_file_is_refused(tmp_path, size, n_downloaded):
+    path = write_tar(tmp_path / "x.tar", {f"{i}.jpg": b"x" * 9500 for i in range(24)})
+    os.truncate(path, n_downloaded)
+    os.truncate(path, size)
+    with pytest.raises(UsageError, match=r"x\.tar: .*unfinished download"):
+        load_refs(path)
+
+
+@pytest.mark.parametrize("n_blocks", [1, 20, 256, 2048])
+def test_the_padding_of_any_usual_record_is_no_unfinished_download(tar, n_blocks):
+    end, record = sum(load_refs(tar)["e"].members["cls"]) + 1024, 512 * n_blocks
+    os.truncate(tar, -(-end // record) * record)
+    assert list(load_refs(tar)) == list("abcde")
+
+
+@pytest.mark.parametrize(
+    "first_key", ["BZhq3kT0aXw", "BZh91", "PK", "__Nrybz4zUg", "__both__", "__a/b", "v1.2/é x"]
+)
+def test_a_tar_has_the_samples_that_webdataset_reads(tmp_path, first_key):
+    keys = (first_key, "_one", "end__", "a/__inner__/b", "__meta__/skipped", "a/__b")
+    files = {f"{key}.{x}": f"{key} {x}".encode() for key in keys for x in ("JPG", "seg.png", "txt")}
+    path = write_tar(tmp_path / "x.tar", files | {"__index__": b"", "README": b""})
+    expected = {
+        sample["__key__"]: {name: data for name, data in sample.items() if name[0] != "_"}
+        for sample in tarfile_samples([{"url": str(path)}])
+    }
+    content = path.read_bytes()
+    samples = {
+        key: {name: content[start : start + size] for name, (start, size) in ref.members.items()}
+        for key, ref in load_refs(path).items()
+    }
+    assert samples == expected and len(samples) == len(keys) - 1
 
 
 def test_a_broken_label_link_is_not_a_sample(tmp_path):

@@ -161,3 +161,41 @@ def test_a_failed_search_for_listed_images_names_its_cause_once(tmp_path, monkey
     with pytest.raises(UsageError, match="does not exist"):
         read_labels(file)
     assert caplog.text.count("locked cannot be read: Permission denied") == 1
+
+
+@pytest.mark.parametrize(
+    ("fields", "settings", "expected"),
+    [
+        ((" 3 0.75", " 1 1"), {}, ([3], [1])),
+        (("\tcat\t0.75", "\tsnowy owl\t1e-05"), {}, (["cat"], ["snowy owl"])),
+        ((" 3 2", " 1 0"), {}, ([], [])),
+        ((",0,1", ",1,0"), {}, ([], [])),
+        ((" 3 2", " 1 0"), {"label": "column_2"}, ([3], [1])),
+        ((" 3 2", " 1 0"), {"label_separator": "space"}, ([3, 2], [1, 0])),
+        ((" 3 2", " 1"), {}, ([3, 2], [1])),
+        (("\t3 2", "\t1 0"), {}, ([3, 2], [1, 0])),
+        ((" 0 1 1", " 1 0 0"), {}, ([1, 2], [0])),
+        ((" Boeing 707", " Fokker 100"), {}, (["Boeing 707"], ["Fokker 100"])),
+    ],
+)
+def test_a_further_column_of_a_text_list_is_no_label(tmp_path, fields, settings, expected):
+    write_images(tmp_path, "a.jpg", "b.jpg")
+    write_text(tmp_path / "list.txt", f"a.jpg{fields[0]}\nb.jpg{fields[1]}\n")
+    assert read_labels(tmp_path / "list.txt", **settings) == dict(zip("ab", expected, strict=True))
+
+
+@pytest.mark.parametrize("line", ["b.jpg 0 0.7512", "b.jpg,cat,dog", "b 1 0.5", "x/b.jpg\tcat"])
+def test_a_list_of_keys_may_have_any_further_columns(tmp_path, line):
+    write_images(tmp_path / "x", "a.jpg", "b.jpg")
+    write_text(tmp_path / "keys.txt", f"{line}\n")
+    assert list(read_labels(tmp_path / "x", keys=str(tmp_path / "keys.txt"))) == ["b"]
+
+
+def test_na_is_a_missing_label_unless_the_classes_are_codes(tmp_path, caplog):
+    write_images(tmp_path, "a.jpg", "b.jpg")
+    write_text(path := tmp_path / "list.csv", "path,label\na.jpg,cat\nb.jpg,NA\n")
+    assert read_labels(path) == {"a": ["cat"], "b": []} and not caplog.records
+    write_text(path, "path,label\na.jpg,EU\nb.jpg,NA\n")
+    with pytest.raises(UsageError, match="labels=names"):
+        read_labels(path)
+    assert read_labels(path, labels="names") == {"a": ["EU"], "b": ["NA"]}

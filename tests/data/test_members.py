@@ -9,6 +9,7 @@ import pytest
 from PIL import Image
 
 from pixel_quorum.data.shards import Shards
+from pixel_quorum.data.summary import summarize_dataset
 from pixel_quorum.data.tar.tar_index import load_tar_index
 from pixel_quorum.errors import UsageError
 from tests.support.files import encode, write_tar
@@ -120,6 +121,15 @@ def test_dotted_names_that_share_a_key_give_a_short_error(tmp_path):
     with pytest.raises(ValueError, match="a key ends at the first dot") as caught:
         data.read(ref)
     assert "2,000 images" in str(caught.value) and len(str(caught.value)) < 300
+
+
+def test_images_with_dotted_names_have_the_labels_beside_them(tmp_path):
+    labels = {"cat.0": 0, "cat.1": 0, "dog.0": 1}
+    members = {f"{key}.cls": b"%d" % label for key, label in labels.items()}
+    data = open_tar(tmp_path, members | {f"{key}.jpg": encode(PHOTO) for key in labels})
+    assert [data.read(ref).label for ref in data.index()] == [0, 0, 1]
+    summary = summarize_dataset(data)
+    assert "the numbers 0 to 1" in summary and "left out" not in summary
 
 
 def test_system_files_are_skipped_with_a_warning(tmp_path, caplog):

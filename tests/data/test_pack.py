@@ -132,6 +132,28 @@ def test_missing_images_are_skipped_on_request_unless_all_are_missing(tmp_path, 
         run_pack(root, tmp_path / "none", "dataset=celeba", "skip_missing=true")
 
 
+def test_the_copy_of_celeba_from_kaggle_is_packed_by_an_attribute(tmp_path):
+    files = {f"img_align_celeba/img_align_celeba/{i}.jpg": layouts.make_jpeg(i) for i in (1, 2)}
+    files["list_attr_celeba.csv"] = "image_id,Bald,Smiling\r\n1.jpg,1,-1\r\n2.jpg,-1,1\r\n"
+    files["list_eval_partition.csv"] = "image_id,partition\r\n1.jpg,0\r\n2.jpg,2\r\n"
+    root = layouts.write_files(tmp_path / "celeba", files)
+    manifest = run_pack(root, tmp_path / "out", "dataset=celeba", "source.target=Smiling")
+    assert get_class_counts(manifest) == {"train": {"0": 1}, "test": {"1": 1}}
+    with pytest.raises(UsageError, match=r"identity_CelebA\.txt.*source\.target=Smiling"):
+        run_pack(root, tmp_path / "people", "dataset=celeba")
+
+
+def test_an_unfinished_download_is_refused_although_it_has_its_index(tmp_path):
+    files = {f"__{i}.jpg": layouts.make_jpeg(i) for i in range(30)}
+    root = layouts.write_files(tmp_path / "photos", files)
+    run_pack(root, tmp_path / "out", "dataset.name=x", "source=folder")
+    (tar,) = (tmp_path / "out").glob("*.tar")
+    tar.write_bytes(tar.read_bytes()[:8192].ljust(tar.stat().st_size, b"\0"))
+    os.utime(tar, (1, 1))
+    with pytest.raises(UsageError, match="unfinished download"):
+        list(Shards(name="x", shards=str(tar)).index())
+
+
 def test_celeba_is_labelled_by_identity_or_by_attribute(tmp_path):
     root = layouts.write_celeba(tmp_path / "celeba")
     manifest = run_pack(root, tmp_path / "out", "dataset=celeba")

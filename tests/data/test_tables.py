@@ -207,11 +207,10 @@ def test_a_legacy_code_page_requires_the_encoding_setting(tmp_path):
         read_entries(tmp_path, CLEAN, encoding="windows")
 
 
-def test_similar_class_names_give_a_warning(tmp_path, caplog):
-    (tmp_path / "images.csv").write_text("path,label\na.jpg,Cat\nb.jpg,cat\nc.jpg,Dog\n")
-    assert CsvFile(root=str(tmp_path)).class_names() == ["Cat", "Dog", "cat"]
-    assert "'Cat', 'cat' count as 2 classes. If they are one class, spell them" in caplog.text
-    assert "Dog" not in caplog.text
+def test_similar_class_names_stay_apart(tmp_path, caplog):
+    (tmp_path / "images.csv").write_text("path,label\na.jpg,A\nb.jpg,a\nc.jpg,B\n")
+    assert CsvFile(root=str(tmp_path)).class_names() == ["A", "B", "a"]
+    assert not caplog.records
 
 
 def test_unknown_columns_become_attributes_with_a_warning(tmp_path, caplog):

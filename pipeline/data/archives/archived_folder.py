@@ -61,7 +61,8 @@ class ArchivedFolder:
         The stamp also changes with their keys, labels and splits.
         """
         listing, files = self.listings[shard], self.files[shard]
-        reader = _ListedImages(self.layout, files)
+        indices = zip(listing.keys.to_pylist(), listing.labels.tolist(), strict=True)
+        reader = _ListedImages(self.layout, files, {key: x for key, x in indices if x >= 0})
         inspected = inspect_entries(reader, reader.class_names(), in_place=True)
         samples = [item for item in inspected if isinstance(item, PlannedSample)]
         entries = [sample.entry for sample in samples]
@@ -87,8 +88,10 @@ class ArchivedFolder:
         """Say how the archives are read."""
         description = self.layout.describe()
         notes = list(description.notes)
+        label_files = {_name_label_file(x.path) for x in self.layout.images if x.label is None}
+        left_out = [file for file in description.left_out if file.name not in label_files]
         is_unlabelled = not has_boxes and any(image.label is None for image in self.layout.images)
-        names = (file.name for file in description.left_out)
+        names = (file.name for file in left_out)
         if label_list := suggest_label_list(names, has_unlabelled_images=is_unlabelled):
             notes.append(
                 f"Lists of labels are not read inside an archive. If {label_list} has the labels, "
@@ -106,7 +109,7 @@ class ArchivedFolder:
             form="a folder in an archive"
             if n_archives == 1
             else f"folders in {n_archives} archives",
-            left_out=[*description.left_out, *outside, *self._empty_images],
+            left_out=[*left_out, *outside, *self._empty_images],
             notes=notes,
         )
 
@@ -174,10 +177,14 @@ class ArchivedFolder:
 
 @dataclass(frozen=True)
 class _ListedImages:
-    """The `Reader` for the images of a layout that are among the files of one archive."""
+    """The `Reader` for the images of a layout that are among the files of one archive.
+
+    `labels` holds the class index in each `.cls` file, such as `cat.0.cls` beside `cat.0.jpg`.
+    """
 
     layout: FolderLayout
     files: Mapping[str, SampleRef]
+    labels: Mapping[str, int]
 
     def entries(self) -> Iterator[Entry]:
         """Yield the images, each with its path below the root of the archive."""
@@ -193,7 +200,9 @@ class _ListedImages:
                 key=root + image.key,
                 image=image.path,
                 extension=image.extension,
-                label=image.label,
+                label=self.labels.get(_name_label_file(file.key))
+                if image.label is None
+                else image.label,
                 split=image.split,
                 stat=(get_span(file)[1], ""),
             )
@@ -324,6 +333,10 @@ def _locate_members(
 def get_span(file: SampleRef) -> tuple[int, int]:
     """Return the offset and size of a file in its tar. A broken link has no bytes."""
     return next(iter(file.members.values()), (0, 0))
+
+
+def _name_label_file(image_path: str) -> str:
+    return f"{image_path.rpartition('.')[0]}.cls"
 
 
 def _is_empty_image(file: SampleRef) -> bool:

@@ -20,6 +20,8 @@ MAX_LABEL = 2**31 - 1
 """The largest class index, because rows store labels as signed 32-bit integers."""
 _MAX_INDEX_DIGITS = 9
 """A number with more digits than this is an ID. It is treated as a class name, not as an index."""
+_MAX_CODE_LETTERS = 2
+"""Among such short names, `NA` may stand for North America, Namibia or sodium."""
 _PLAIN_LABEL = re.compile(rb"\s*-?[0-9]{1,18}\s*")
 
 
@@ -34,12 +36,10 @@ class LabelColumn:
     Attributes:
         index: The class index for each cell, or None if the cell means "no label".
         names: The class names by index, or None if the cells are class indices themselves.
-        unknown: The cells that mean "no label" although they are not empty, such as `n/a`.
     """
 
     index: Mapping[str, int | None]
     names: list[str] | None
-    unknown: tuple[str, ...]
 
 
 def format_cell(value: Any) -> str:
@@ -113,11 +113,11 @@ def interpret_label_column(cells: Mapping[str, int], *, names_only: bool = False
         names_only: Whether every non-empty cell is a class name, even `7`, `none` or `n/a`.
 
     Raises:
-        AmbiguousLabelError: If the column mixes class indices and names, or has `none` among names.
+        AmbiguousLabelError: If the column mixes class indices and names, has `none` among names, or
+            has `NA` among codes such as `EU`.
     """
     missing = [cell for cell in cells if (not cell if names_only else is_missing_value(cell))]
     unlabelled: dict[str, int | None] = dict.fromkeys(missing)
-    placeholders = tuple(cell for cell in missing if cell)
     labels = [cell for cell in cells if cell not in unlabelled]
 
     parsed = {} if names_only else {cell: _parse_class_index(cell) for cell in labels}
@@ -126,19 +126,19 @@ def interpret_label_column(cells: Mapping[str, int], *, names_only: bool = False
     names = [cell for cell in labels if cell not in numbers and cell not in nones]
 
     if not names:
-        index = unlabelled | dict.fromkeys(nones) | numbers
-        return LabelColumn(index, None, (*placeholders, *nones))
+        return LabelColumn(unlabelled | dict.fromkeys(nones) | numbers, None)
     if all(cell.casefold() in BOOLEAN_NAMES for cell in labels):
         booleans = {cell: BOOLEAN_NAMES.index(cell.casefold()) for cell in labels}
-        return LabelColumn(unlabelled | booleans, list(BOOLEAN_NAMES), placeholders)
+        return LabelColumn(unlabelled | booleans, list(BOOLEAN_NAMES))
     # If the names are all long numeric IDs, the short numbers among them are IDs too.
     are_ids = all(cell.isascii() and cell.isdigit() for cell in names)
     if numbers and not are_ids:
         raise _build_mixed_labels_error(numbers, names, cells)
-    if nones:
-        raise AmbiguousLabelError(nones[0], "a class name, or an empty cell for a missing label")
+    are_codes = all(len(name) <= _MAX_CODE_LETTERS for name in names)
+    if unclear := nones or [cell for cell in missing if are_codes and cell.casefold() == "na"]:
+        raise AmbiguousLabelError(unclear[0], "a class name, or an empty cell for a missing label")
     index, class_names = _number_alphabetically(labels)
-    return LabelColumn(unlabelled | index, class_names, placeholders)
+    return LabelColumn(unlabelled | index, class_names)
 
 
 def _build_mixed_labels_error(

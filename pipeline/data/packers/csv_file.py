@@ -141,9 +141,12 @@ class CsvFile:
     @cached_property
     def _table(self) -> SourceTable:
         """The list as a table."""
-        group = self._settings_group
         return read_list_table(
-            self._path, path_column=self.path_column, encoding=self.encoding, group=group
+            self._path,
+            path_column=self.path_column,
+            encoding=self.encoding,
+            group=self._settings_group,
+            has_label_sets=self.label_separator is not None,
         )
 
     @cached_property

@@ -158,7 +158,7 @@ def _check_member_name(entry: Entry) -> None:
             f"{source!r}: The name is not valid UTF-8 ({format_one_line(error)}). Rename the file."
         ) from None
     round_trip = split_member_name(escape_member_name(raw_name))
-    if round_trip != (entry.key, entry.extension) or entry.key.startswith(("__", "/")):
+    if round_trip != (entry.key, entry.extension) or entry.key.startswith("/"):
         raise UsageError(f"{source}: {entry.key!r} cannot be a key in a tar. Rename the file.")
 
 

@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -16,9 +16,16 @@ from .lines import build_line_error, read_annotation_text, read_numbered_lines
 
 LIST_SUFFIXES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".txt", ".lst")
 """The suffixes of text files that list images."""
-_PATH_AND_LABEL = re.compile(
-    rf'"?(?P<path>[^,;|\t]*?\.(?:{"|".join(IMAGE_EXTENSIONS)}))"?(?:[\s,;|]+(?P<label>.*))?', re.I
+PATH_AND_LABEL = re.compile(
+    rf'"?(?P<path>[^,;|\t]*?\.(?:{"|".join(IMAGE_EXTENSIONS)}))"?'
+    r"(?:(?P<gap>[\s,;|]+)(?P<label>.*))?",
+    re.I,
 )
+"""Matches a line with the path of an image file. `label` is whatever follows the path."""
+UNNAMED_COLUMN = "column_{}"
+"""The name of a field of such lines, counted from 1."""
+_INDEX = re.compile(r"-?[0-9]+")
+_FRACTION = re.compile(r"-?[0-9]*\.[0-9]+(e-?[0-9]+)?|[0-9]e-[0-9]+", re.I)
 _SYNSET_AND_BOX = re.compile(
     r"(?P<label>n\d{8})\s+(?P<left>\d+)\s+(?P<top>\d+)\s+(?P<right>\d+)\s+(?P<bottom>\d+)"
 )
@@ -26,8 +33,13 @@ _SYNSET_AND_BOX = re.compile(
 _NAME_AND_BOX = re.compile(r"(?P<label>[^\W\d_].*?) (?P<bbox>(?:[0-9.]+ ){3}[0-9.]+)")
 
 
-def read_as_csv_text(path: Path, encoding: str | None, option: str) -> str:
-    """Read a list of images as delimited text with a header. Other formats are converted to CSV."""
+def read_as_csv_text(
+    path: Path, encoding: str | None, option: str, *, has_label_sets: bool = False
+) -> str:
+    """Read a list of images as delimited text with a header. Other formats are converted to CSV.
+
+    `has_label_sets` says that all fields behind the path of a text line are labels.
+    """
     suffix = path.suffix.lower()
     if suffix == ".parquet":
         with translate_errors(
@@ -43,7 +55,7 @@ def read_as_csv_text(path: Path, encoding: str | None, option: str) -> str:
     if suffix == ".json":
         return _convert_json_list(path, text)
     if suffix in (".txt", ".lst"):
-        return _convert_path_lines(text)
+        return _convert_path_lines(text, has_label_sets)
     return text
 
 
@@ -56,12 +68,12 @@ def _convert_json_list(path: Path, text: str) -> str:
     return _format_as_csv(records)
 
 
-def _convert_path_lines(text: str) -> str:
+def _convert_path_lines(text: str, has_label_sets: bool) -> str:
     """Convert lines of a path, an optional label and an optional box to CSV. Keep other text."""
-    matches = [_PATH_AND_LABEL.fullmatch(line.strip()) for line in text.split("\n") if line.strip()]
+    matches = [PATH_AND_LABEL.fullmatch(line.strip()) for line in text.split("\n") if line.strip()]
     if not matches or not all(matches):
         return text
-    records = [match.groupdict() for match in matches if match]
+    records = [{"path": match["path"], "label": match["label"]} for match in matches if match]
     for pattern in (_SYNSET_AND_BOX, _NAME_AND_BOX):
         boxes = [
             pattern.fullmatch((record["label"] or "").replace("\t", " ")) for record in records
@@ -69,7 +81,41 @@ def _convert_path_lines(text: str) -> str:
         if all(boxes):
             pairs = zip(records, filter(None, boxes), strict=True)
             return _format_as_csv(record | box.groupdict() for record, box in pairs)
-    return _format_as_csv(records)
+    rows = [_split_behind_path(match) for match in matches if match]
+    if has_label_sets or not (names := _name_columns(rows)):
+        return _format_as_csv(records)
+    return _format_as_csv(
+        {"path": record["path"], **dict(zip(names, row, strict=True))}
+        for record, row in zip(records, rows, strict=True)
+    )
+
+
+def _split_behind_path(match: re.Match[str]) -> list[str]:
+    """Split the rest of a line at the separator that follows its path."""
+    separator = (match["gap"] or "").strip(" ")[:1] or None
+    return [field.strip() for field in (match["label"] or "").split(separator)]
+
+
+def _name_columns(rows: Sequence[Sequence[str]]) -> list[str]:
+    """Name the fields behind the paths if they form columns, and are not one label or one set.
+
+    A confidence cannot be a label. A further integer may be a label, a prediction or a camera, so
+    no column is called `label` then, and the user has to choose.
+    """
+    if len(set(map(len, rows))) > 1 or len(rows[0]) < 2:
+        return []
+    first, *others = columns = list(zip(*rows, strict=True))
+    names = [UNNAMED_COLUMN.format(number) for number in range(2, 2 + len(columns))]
+    values = {value for column in columns for value in column}
+    if all(map(_INDEX.fullmatch, values)):
+        is_vector = len(columns) > 2 and values <= {"-1", "0", "1"}
+        return [] if is_vector else names
+    further_values = [value for column in others for value in column]
+    if not any(map(_FRACTION.fullmatch, further_values)):
+        return []  # A name may have several words, as in `Boeing 707`.
+    if not all(_FRACTION.fullmatch(value) or _INDEX.fullmatch(value) for value in further_values):
+        return names
+    return names if any(map(_FRACTION.fullmatch, first)) else ["label", *names[1:]]
 
 
 def _parse_json(path: Path, line_number: int, text: str, required_type: type, expected: str) -> Any:

@@ -1,6 +1,5 @@
 """Read the labels of a list, from one column or from one column of zeros and ones per class."""
 
-import logging
 import re
 import shlex
 from collections.abc import Callable, Sequence
@@ -14,14 +13,13 @@ from ..classes.label_sets import (
     find_unknown_labels,
     interpret_label_sets,
 )
-from ..classes.labels import AmbiguousLabelError, LabelColumn, group_similar_names
+from ..classes.labels import AmbiguousLabelError
 from ..parsing.number_parsing import is_missing_value
 from ..parsing.strings import normalize_name
 from .column_names import collect_class_names
 from .lines import build_line_error
+from .list_formats import UNNAMED_COLUMN
 from .table import SourceTable
-
-logger = logging.getLogger(__name__)
 
 UNKNOWN_LABELS_FIELD = "unknown_labels"
 """The field of a sample's JSON that lists the label columns which say neither yes nor no."""
@@ -90,7 +88,6 @@ def read_list_labels(
         cell, mark = error.args
         fix = advise_label_separator(mark, group)
         raise build_line_error(table.path, first_lines[cell], cell, "one label", fix) from None
-    _warn_about_doubtful_labels(table, column, parsed, group)
 
     names = parsed.names
     if names is None and column == known.get("label") and "class_name" in known:
@@ -115,6 +112,8 @@ def advise_on_label_columns(table: SourceTable, group: str) -> str:
     for _, fields in table:
         flags = {name: i for name, i in flags.items() if _is_flag(fields[i].lower())}
     advice = f"Set {group}.label=<column> if a column holds the labels"
+    if _has_unnamed_columns(table):
+        return f"{advice}, or {group}.label_separator=space if all of them are labels."
     if len(flags) < 2:
         return f"{advice}."
     names = ",".join(
@@ -143,7 +142,7 @@ def _detect_class_columns(table: SourceTable) -> list[int]:
     Otherwise they are all columns without a meaning if every row has a 1 in exactly one of them, as
     in ISIC's ground truth.
     """
-    columns = list(table.other_columns.values())
+    columns = [] if _has_unnamed_columns(table) else list(table.other_columns.values())
     is_chexpert = "No Finding" in table.other_columns
     if is_chexpert:
         columns = columns[columns.index(table.other_columns["No Finding"]) :]
@@ -151,6 +150,11 @@ def _detect_class_columns(table: SourceTable) -> list[int]:
     allows_several = is_chexpert or table.path.name == ROBOFLOW_LIST_NAME
     row_fits = (all(map(_is_flag, row)) if allows_several else _is_one_hot(row) for row in rows)
     return columns if len(columns) > 1 and all(row_fits) else []
+
+
+def _has_unnamed_columns(table: SourceTable) -> bool:
+    """Return whether a list consists of text lines whose fields have no certain meaning."""
+    return UNNAMED_COLUMN.format(2) in table.other_columns
 
 
 def _is_flag(cell: str) -> bool:
@@ -185,25 +189,3 @@ def _read_class_columns(table: SourceTable, columns: Sequence[int]) -> ListLabel
     return ListLabels(
         get_labels, [table.header[column] for column in columns], columns, get_unknown
     )
-
-
-def _warn_about_doubtful_labels(
-    table: SourceTable, column: int, labels: LabelColumn, group: str
-) -> None:
-    """Warn about texts that are taken as missing labels, and about nearly equal class names."""
-    if labels.unknown:
-        logger.warning(
-            "%s: Rows have no label where the column %s holds %s. Set %s.labels=names to "
-            "treat such a value as a class.",
-            table.path,
-            table.header[column],
-            ", ".join(map(repr, labels.unknown)),
-            group,
-        )
-    for names in group_similar_names(labels.names or ()):
-        logger.warning(
-            "%s: %s count as %d classes. If they are one class, spell them the same way.",
-            table.path,
-            ", ".join(map(repr, names)),
-            len(names),
-        )

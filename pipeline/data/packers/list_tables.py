@@ -20,14 +20,21 @@ OPTIONAL_COLUMNS = {"label": (), "class_name": CLASS_NAME_COLUMN_NAMES, "split":
 
 
 def read_list_table(
-    path: Path, *, path_column: str | None = None, encoding: str | None = None, group: str
+    path: Path,
+    *,
+    path_column: str | None = None,
+    encoding: str | None = None,
+    group: str,
+    has_label_sets: bool = False,
 ) -> SourceTable:
     """Read a list of images as a table with the known column `path`.
 
     A column such as `target` stands in for a missing `label`. A column whose values are splits
     stands in for a missing `split`, and stays among the other columns too.
     """
-    table = find_list_header(path, path_column=path_column, encoding=encoding, group=group)
+    table = find_list_header(
+        path, path_column=path_column, encoding=encoding, group=group, has_label_sets=has_label_sets
+    )
     known_columns, other_columns = dict(table.known_columns), dict(table.other_columns)
     if "label" not in known_columns and (name := find_label_column(other_columns)):
         known_columns["label"] = other_columns.pop(name)
@@ -37,10 +44,15 @@ def read_list_table(
 
 
 def find_list_header(
-    path: Path, *, path_column: str | None, encoding: str | None, group: str
+    path: Path,
+    *,
+    path_column: str | None,
+    encoding: str | None,
+    group: str,
+    has_label_sets: bool = False,
 ) -> SourceTable:
     """Open a list as a table with the known column `path`, without parsing its rows."""
-    text = read_as_csv_text(path, encoding, f"{group}.encoding")
+    text = read_as_csv_text(path, encoding, f"{group}.encoding", has_label_sets=has_label_sets)
     needed = path_column or "path"
     for synonyms in [()] if path_column else [PATH_COLUMN_NAMES, *UNCERTAIN_PATH_COLUMN_NAMES]:
         try:

@@ -11,14 +11,12 @@ from typing import Any
 from ...errors import UsageError
 from ..byte_ranges import NotSeekableError, RangeFile, RangeReader
 
-_COMPRESSION_BY_SIGNATURE = {
-    b"\x1f\x8b": "gzip",
-    b"BZh": "bzip2",
-    b"PK\x03\x04": "zip",
-    b"PK\x05\x06": "zip",  # A zip without members.
-    b"\xfd7zXZ": "xz",
-    b"\x28\xb5\x2f\xfd": "zstd",
-}
+_SIGNATURES = re.compile(
+    rb"(?P<gzip>\x1f\x8b)|(?P<bzip2>BZh[1-9]1AY&SY)|(?P<zip>PK\x03\x04|PK\x05\x06)"
+    rb"|(?P<xz>\xfd7zXZ)|(?P<zstd>\x28\xb5\x2f\xfd)"
+)
+"""A plain tar begins with a name, so bzip2's first three letters alone prove nothing."""
+_END_MARKER_BYTES = 2 * tarfile.BLOCKSIZE
 _COPY_AGAIN = "Copy or pack the shard again."
 _MAGIC_FIELD = slice(257, 265)
 _GNU_TIME_FIELD = slice(345, 357)
@@ -82,8 +80,8 @@ def escape_member_name(name: bytes) -> str:
 
 def detect_compression(first_bytes: bytes) -> str | None:
     """Recognise `gzip`, `bzip2`, `xz`, `zstd` or `zip` by the first bytes, or return None."""
-    formats = _COMPRESSION_BY_SIGNATURE.items()
-    return next((name for signature, name in formats if first_bytes.startswith(signature)), None)
+    match = _SIGNATURES.match(first_bytes)
+    return match.lastgroup if match else None
 
 
 def walk_tar(url: str, file: RangeReader) -> Iterator[TarMember | TarLink | TarBreak]:
@@ -91,7 +89,7 @@ def walk_tar(url: str, file: RangeReader) -> Iterator[TarMember | TarLink | TarB
 
     A compressed file raises NotSeekableError, and any other file that is no tar raises UsageError.
     """
-    if compression := detect_compression(file.read(0, 6)):
+    if compression := detect_compression(file.read(0, tarfile.BLOCKSIZE)):
         raise NotSeekableError(
             f"{url} is {compression}-compressed, so its members cannot be read by offset."
         )
@@ -127,6 +125,12 @@ def walk_tar(url: str, file: RangeReader) -> Iterator[TarMember | TarLink | TarB
                 "pack`, or read unpacked images with dataset=images dataset.path=<path>."
             )
         yield TarBreak(f"The tar is cut off or damaged at byte {end}. {_COPY_AGAIN}")
+    elif not _is_padding(file, end):
+        yield TarBreak(
+            f"The last {file.size - end:,} bytes of the tar are zeros, as after an unfinished "
+            f"download. {_COPY_AGAIN} If it is complete, remove them with "
+            f"`truncate -s {end + _END_MARKER_BYTES} <file>`."
+        )
 
 
 def _read_headers(file: RangeReader) -> Iterator[tuple[tarfile.TarInfo, int]]:
@@ -146,7 +150,7 @@ def _is_harmless_gap(file: RangeReader, start: int, stop: int) -> bool:
 
     A tar ends in two blocks of zeros and is padded to whole records, which `cat` keeps.
     """
-    n_padding = stop - start - 2 * tarfile.BLOCKSIZE
+    n_padding = stop - start - _END_MARKER_BYTES
     if stop % tarfile.RECORDSIZE == 0 and 0 <= n_padding < tarfile.RECORDSIZE:
         return not any(file.read(start, stop - start))
     return stop <= _skip_global_header(file, start)
@@ -169,6 +173,19 @@ def _is_end_marker(file: RangeReader, offset: int) -> bool:
     chunks = (file.read(start, file.stride) for start in range(offset, file.size, file.stride))
     has_block = file.size - offset >= tarfile.BLOCKSIZE
     return has_block and all(chunk.count(0) == len(chunk) for chunk in chunks)
+
+
+def _is_padding(file: RangeReader, end: int) -> bool:
+    """Return whether the zeros behind the last member are no more than a tar's writer adds.
+
+    A writer fills its last record, which `tar -b` can enlarge to a higher power of two. A download
+    that has reserved the whole file leaves more zeros, which usually begin inside a member.
+    """
+    n_padding = file.size - end - _END_MARKER_BYTES
+    if n_padding < tarfile.RECORDSIZE:
+        return True
+    fills_record = file.size % 2 ** n_padding.bit_length() == 0
+    return fills_record and end > 0 and any(file.read(end - tarfile.BLOCKSIZE, tarfile.BLOCKSIZE))
 
 
 def _get_name(file: RangeReader, header: tarfile.TarInfo) -> str:

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import tarfile
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -18,7 +19,7 @@ from ..locations import to_local_path, translate_storage_errors
 from ..shard_index import INDEX_SCHEMA, ShardIndex
 from .tar_scan import TarScan, scan_tar
 
-INDEX_FORMAT_VERSION = 4
+INDEX_FORMAT_VERSION = 5
 """A part of every cache file's name. Increase it when a change alters the result of a scan."""
 INDEX_SUFFIX = ".index"
 """The suffix of the index file that `pixel-quorum pack` writes beside each tar."""
@@ -61,7 +62,7 @@ def _load_index_content(url: str, file: RangeReader, by_file: bool) -> IndexCont
         with suppress(OSError):
             if cached := deserialize_index(cache_path.read_bytes()):
                 return cached
-    content = None if by_file else _read_index_beside_tar(url, file.size)
+    content = None if by_file else _read_index_beside_tar(url, file)
     content = content or scan_index_content(url, file, by_file=by_file)
     if cache_path is not None:
         with suppress(OSError):  # An unwritable cache only makes the next run slower.
@@ -76,11 +77,11 @@ def _get_cache_path(url: str, stamp: str, by_file: bool) -> Path:
     return get_cache_directory() / (f"{name}.files.arrow" if by_file else f"{name}.arrow")
 
 
-def _read_index_beside_tar(url: str, size: int) -> IndexContent | None:
+def _read_index_beside_tar(url: str, file: RangeReader) -> IndexContent | None:
     """Read the index file that packing wrote beside a tar.
 
-    The result is None if that file is missing or damaged, or if the tar is newer or has another
-    size.
+    The result is None if that file is missing or damaged, or if the tar is newer, has another
+    size, or has zeros in place of its last header, as an unfinished download does.
     """
     try:
         fs, path = fsspec.core.url_to_fs(url)
@@ -89,10 +90,10 @@ def _read_index_beside_tar(url: str, size: int) -> IndexContent | None:
         content = deserialize_index(fs.cat_file(path + INDEX_SUFFIX))
     except Exception:  # Storage clients have their own errors, and some report no times.
         return None
-    if content is None:
+    if content is None or content[1].get("size") != file.size or not len(content[0]):
         return None
-    _, metadata = content
-    return content if metadata.get("size") == size else None
+    last_offset = max(content[0]["offsets"][-1].as_py())
+    return content if any(file.read(last_offset - tarfile.BLOCKSIZE, tarfile.BLOCKSIZE)) else None
 
 
 def scan_index_content(url: str, file: RangeReader, *, by_file: bool = False) -> IndexContent:

@@ -1,5 +1,6 @@
 """Group the members of a tar into samples by WebDataset's naming rule."""
 
+import re
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
@@ -14,6 +15,8 @@ MAX_LINK_CHAIN = 40
 """A chain of this many links is taken to be a loop."""
 MAX_LABEL_BYTES = 32
 """A longer `cls` member holds no class index, so it is not read during the scan."""
+_METADATA_NAME = re.compile(r"__[^/]*__($|/)")
+"""WebDataset skips a file or directory at the top of a tar whose name is like `__meta__`."""
 
 
 @dataclass
@@ -73,6 +76,9 @@ class _TarScanner:
         """Resolve the links, and return the scan."""
         for (key, extension), link in self._links.items():
             self._resolve_link(link, key, extension)
+        for key in list(filter(_METADATA_NAME.match, self._scan.samples)):
+            if self._scan.samples[key].keys().isdisjoint(IMAGE_EXTENSIONS):  # `__meta__.json`
+                del self._scan.samples[key]
         return self._scan
 
     def _register_link(self, link: TarLink, key: str, extension: str) -> tuple[int, int] | None:
@@ -149,9 +155,11 @@ class _TarScanner:
 def split_member_name(name: str) -> tuple[str, str]:
     """Split the name of a tar member by WebDataset's rule: the key ends at the first dot.
 
-    An example is `cats/01` and `mask.png`. The extension is in lower case. A hidden file or a file
-    without an extension gives its whole name and an empty extension.
+    An example is `cats/01` and `mask.png`. The extension is in lower case. A hidden file, metadata
+    or a file without an extension gives its whole name and an empty extension.
     """
+    if _METADATA_NAME.match(name):
+        return name, ""
     name = name.removeprefix("./")
     if "//" in name or "/./" in name or name.endswith("/"):
         name = str(PurePosixPath(name))
@@ -171,5 +179,5 @@ def _split_file_name(name: str) -> tuple[str, str]:
 def _split_sample_member_name(name: str) -> tuple[str, str]:
     """Split a name like `split_member_name`, but give system files an empty extension too."""
     key, extension = split_member_name(name)
-    is_system_file = key.startswith("__") or not JUNK_NAMES.isdisjoint(name.lower().split("/"))
+    is_system_file = not JUNK_NAMES.isdisjoint(name.lower().split("/"))
     return key, "" if is_system_file else extension
