@@ -105,6 +105,7 @@ def test_the_report_shows_a_photograph_beside_its_input(sound_output):
         np.asarray(Image.open(io.BytesIO(base64.b64decode(encoded))).convert("RGB"), float)
         for encoded in re.findall(r"base64,([^\"]+)", pair)
     )
+    assert "48 x 32 (width x height)" in pair
     assert photo_HWC.shape == (32, 48, 3) and photo_HWC[0, 0].min() > 240
     assert input_HWC.shape == (32, 32, 3) and np.abs(input_HWC - (255, 0, 0)).max() < 15
 

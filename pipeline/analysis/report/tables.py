@@ -14,6 +14,8 @@ from .latex import define_substitutes, escape_latex, format_caption
 Record = dict[str, str | float | None]
 """One row of a file for programs, by the names of its columns."""
 MAX_DECIMALS = 6
+ARTICLE_WIDTH_POINTS = 345
+"""The width of the text in LaTeX's `article`. A wider table has its intervals below the means."""
 TEXT_WIDTH = 100
 
 
@@ -215,6 +217,8 @@ class Table:
         caption = [format_caption(text)] if text else []
         environment = "table*" if self.is_wide else "table"
         rows = self._mark_up_rows(escape_latex, r"\textbf{{{}}}", r"\underline{{{}}}")
+        if self.is_wide and _estimate_width(self) > ARTICLE_WIDTH_POINTS:
+            rows = [[cell.replace(r" $\pm$", "\n" r"$\pm$") for cell in row] for row in rows]
         lines = [
             r"\centering",
             *([r"\footnotesize\setlength{\tabcolsep}{2pt}"] if self.is_wide else []),
@@ -260,6 +264,12 @@ class Table:
         return [
             [mark_up(cell, (i, j)) for j, cell in enumerate(row)] for i, row in enumerate(self.rows)
         ]
+
+
+def _estimate_width(table: Table) -> float:
+    """Return the width in points of a table in small type, whose digits are 4.25 points wide."""
+    columns = zip(table.heads, *table.rows, strict=True)
+    return sum(4 + 4.25 * max(map(len, "\n".join(column).split("\n"))) for column in columns)
 
 
 def _format_latex_row(cells: Sequence[str]) -> str:

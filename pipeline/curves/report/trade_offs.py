@@ -63,7 +63,12 @@ def build_parameter_grids(
                     plots.setdefault((option, context), []).append(plot)
     stems = slugify_distinctly(f"sweep {option} {context}" for option, context in plots)
     return {
-        stem: _arrange(aggregate, [own], context, f"The means against {option}.")
+        stem: _arrange(
+            aggregate,
+            [own],
+            context and f"against {option}, for {context}",
+            f"The means against {option}.",
+        )
         for stem, ((option, context), own) in zip(stems, plots.items(), strict=True)
     }
 

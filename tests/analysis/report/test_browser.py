@@ -4,11 +4,12 @@ These tests run only with `pytest -m browser`. They need the extra `browser`, an
 system or from Playwright.
 """
 
+import io
 import re
 import shutil
 from dataclasses import replace
 from pathlib import Path
-from urllib.parse import quote
+from urllib.parse import parse_qs, quote
 
 import numpy as np
 import pytest
@@ -656,3 +657,125 @@ def test_a_sweep_fits_a_phone_and_its_menus_a_laptop(sweep_tab):
     for view in ("images", "overview"):
         navigate(tab, f"#/{view}")
         tab.wait_for_function("document.documentElement.scrollWidth <= 390", timeout=5000)
+
+
+RECORD_CANVAS_TEXTS = """
+    const fillText = CanvasRenderingContext2D.prototype.fillText;
+    window.canvasTexts = [];
+    CanvasRenderingContext2D.prototype.fillText = function (...values) {
+        canvasTexts.push([this.canvas, parseFloat(this.font.match(/[\\d.]+px/))]);
+        fillText.apply(this, values);
+    };
+"""
+MEASURE_TEXTS = """place => {
+    const getSize = (x) => parseFloat(getComputedStyle(x).fontSize) * getScale(x.getScreenCTM?.());
+    const getScale = (matrix) => (matrix ? Math.hypot(matrix.a, matrix.b) : 1);
+    const texts = document.querySelectorAll(`${place} :is(text, th, td, caption, .legend button)`);
+    const painted = canvasTexts.filter(([canvas]) => canvas.isConnected && canvas.closest(place));
+    return [
+        ...[...texts].map(getSize),
+        ...painted.map(([canvas, size]) => (size * canvas.clientWidth) / canvas.width),
+    ];
+}"""
+FIND_CUT_TEXTS = """() => [...document.querySelectorAll(".drawn text")].filter((text) => {
+    const [box, frame] = [text, text.closest("svg")].map((x) => x.getBoundingClientRect());
+    return box.left < frame.left - 1 || box.right > frame.right + 1;
+}).map((text) => text.textContent)"""
+FIRST_PLOTS, COST_PLOTS = (f"[aria-labelledby={name}-title]" for name in ("parameters", "costs"))
+
+
+@pytest.fixture(scope="module")
+def wide_sweep_folder(tmp_path_factory) -> Path:
+    """Run six cells over two other settings, with a search and a long name."""
+    folder = tmp_path_factory.mktemp("wide_sweep")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.chdir(folder)
+        paper.create_project(3)
+        paper.run(
+            *("-m", "masking=blur", "masking.sigma=0.5,4,40", "model.weights=first.pth,second.pth"),
+            f"methods=[moxi_fast,{'a_long_name_' * 5}=saliency]",
+            *("metrics=[regions]", "players.grid=3"),
+        )
+    return folder / "run"
+
+
+@pytest.mark.parametrize("tab", SIZES[2:3], indirect=True)
+@pytest.mark.parametrize("folder", ["sweep_folder", "wide_sweep_folder"])
+def test_no_chart_of_a_sweep_has_small_text_on_a_phone(tab, report_url, folder, request):
+    tab.add_init_script(RECORD_CANVAS_TEXTS)
+
+    def check(url: str, *places: str) -> None:
+        tab.goto("about:blank")
+        tab.goto(url)
+        tab.evaluate("document.querySelectorAll('details').forEach(one => one.open = true)")
+        tab.wait_for_function("![...document.querySelectorAll('.curves')].some(x => !x.firstChild)")
+        for place in ("#overview", *places):
+            assert min(tab.evaluate(MEASURE_TEXTS, place)) >= 10, place
+        assert tab.evaluate(FIND_CUT_TEXTS) == []
+        assert tab.evaluate("document.documentElement.scrollWidth") <= 390
+
+    check(report_url, "[data-interactions] .plot", ".bars")
+    url = f"file://{request.getfixturevalue(folder)}/report/index.html"
+    check(url, FIRST_PLOTS, COST_PLOTS, ".heatmap", ".curves .plot")
+    tab.add_style_tag(content=".drawn svg { width: 250px }")  # The measure must notice this.
+    assert min(tab.evaluate(MEASURE_TEXTS, FIRST_PLOTS)) < 10
+
+
+def test_the_plots_of_a_sweep_have_marks_and_name_their_cells(tab, wide_sweep_folder):
+    tab.goto(f"file://{wide_sweep_folder}/report/index.html")
+    texts = tab.locator(f"{FIRST_PLOTS} svg").first.locator("text").all_text_contents()
+    assert "MoXI (fast)†" in texts and any("AUC" in text and "‡" in text for text in texts)
+    assert not any("name" in text and "†" in text for text in texts)
+    titles = tab.locator(f"{COST_PLOTS} summary").all_inner_texts()
+    assert len(set(titles)) == len(titles) > 1
+
+
+@pytest.mark.parametrize("tab", SIZES[3:], indirect=True)
+def test_a_wide_table_keeps_its_first_column_and_a_heatmap_is_dark(sweep_tab):
+    box = sweep_tab.locator("[aria-labelledby=cells-title] .scroll")
+    assert box.evaluate("x => (x.scrollLeft = 100, x.scrollLeft)") == 100
+    assert box.locator("td").first.bounding_box()["x"] == box.bounding_box()["x"]
+    sweep_tab.evaluate("document.querySelectorAll('details').forEach(one => one.open = true)")
+    picture = Image.open(io.BytesIO(sweep_tab.locator(".heatmap").first.screenshot()))
+    assert np.mean(picture.convert("L")) < 100
+
+
+def test_a_method_of_another_cell_keeps_the_curve(sweep_tab):
+    tab = sweep_tab
+    navigate(tab, "#/images")
+    methods, metrics = (tab.get_by_label(name, exact=True) for name in ("method", "metric"))
+    methods.select_option(index=1)
+    names = metrics.locator("option").all_inner_texts()
+    (before,) = metrics.select_option(next(name for name in names if "deletion" in name))
+    methods.select_option(index=methods.locator("option").count() - 1)
+    assert "deletion" in metrics.input_value() and metrics.input_value() != before
+    assert parse_qs(read_url(tab).partition("?")[2])["metric"] == [metrics.input_value()]
+
+
+def test_the_cursor_of_a_replay_reads_the_nearest_step(tab):
+    open_image(tab, query="?a=moxi&o=insertion")
+    area = tab.locator(".replayed .u-over")
+    area.hover(position={"x": 0.07 * area.bounding_box()["width"], "y": 20})
+    stored = build_curve_rows("moxi", 0, METHODS["moxi"][1])[0]["probability"][1]
+    assert tab.locator(".replayed .cursor output").first.inner_text() == f"{stored:.3f} at step 1"
+
+
+@pytest.mark.parametrize("tab", SIZES[2:3], indirect=True)
+def test_the_cursor_moves_nothing_and_the_focus_stays_below_the_header(tab):
+    height = tab.locator("#overview").bounding_box()["height"]
+    tab.locator(".curves .u-over").first.hover()
+    assert tab.locator(".curves .cursor").first.is_visible()
+    assert tab.locator("#overview").bounding_box()["height"] == height
+    previous, following = tab.locator(".curves .legend button").all()[:2]
+    following.focus()
+    previous.evaluate("x => scrollBy(0, x.getBoundingClientRect().top - 10)")
+    tab.keyboard.press("Shift+Tab")
+    assert previous.bounding_box()["y"] >= tab.locator("header").bounding_box()["height"]
+
+
+def test_a_search_ignores_outer_spaces_and_a_step_is_a_whole_number(tab):
+    navigate(tab, "#/images")
+    tab.get_by_label("name or class").fill(" goldfish ")
+    assert tab.locator("[data-count=images]").inner_text() == "10 of 30 images"
+    open_image(tab, query="?k=2.5")
+    assert tab.locator(".stage p").first.inner_text().startswith("3 of 16 regions, 19%")

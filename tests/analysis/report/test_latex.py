@@ -40,3 +40,23 @@ def test_pdflatex_compiles_every_kind_of_character(tmp_path):
         command = ["pdflatex", "-draftmode", "-interaction=nonstopmode", "paper"]
         result = subprocess.run(command, cwd=tmp_path, capture_output=True, check=False)
         assert result.returncode == 0, result.stdout[-2000:]
+
+
+def make_sweep_table(n_cells: int) -> Table:
+    heads = ["method", "curve", *["grid=3\nzero‡"] * n_cells, "mean rank"]
+    row = ["MoXI (fast)", "insertion ↑", *["0.509† ±0.228"] * n_cells, "1.00"]
+    return Table(heads, [row], is_wide=True)
+
+
+def test_only_a_table_that_is_too_wide_has_its_intervals_below_the_means():
+    assert r"0.509$^\dagger$ $\pm$0.228" in make_sweep_table(3).to_latex()
+    assert "\n &  & $\\pm$0.228 & $\\pm$0.228" in make_sweep_table(4).to_latex()
+
+
+@pytest.mark.skipif(not shutil.which("pdflatex"), reason="pdflatex is not installed")
+def test_the_table_of_a_sweep_fits_a_one_column_article(tmp_path):
+    tables = "".join(make_sweep_table(n_cells).to_latex() for n_cells in range(2, 7))
+    start = r"\documentclass{article}\usepackage{booktabs}\begin{document}"
+    (tmp_path / "paper.tex").write_text(rf"{start}{tables}\end{{document}}", encoding="utf-8")
+    command = ["pdflatex", "-draftmode", "-interaction=nonstopmode", "paper"]
+    assert b"Overfull" not in subprocess.check_output(command, cwd=tmp_path)
