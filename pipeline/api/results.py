@@ -30,8 +30,8 @@ from .curve import Curve
 
 MAX_FIGURE_ROWS = 200
 """The number of images in a figure. A figure with more would be too tall for matplotlib."""
-PANEL_INCHES = 2.3
-PNG_DPI = 130
+PANEL_INCHES = 2.6
+PNG_DPI = 120
 MAX_TITLE_LENGTH = 34
 MAX_DESCRIBED_IMAGES = 3
 """The number of images that `repr` and `show` describe in words."""
@@ -252,7 +252,7 @@ class Explained:
             ),
             self._plot_curves(i),
         ]
-        if gains := self.gains and self.gains[i].get(self.objective):
+        if self.gains and (gains := self.gains[i].get(self.objective)):
             row.append(plot_gains(f"gains of {self.objective}", gains, attribution.order))
         elif details := PairDetails.parse(attribution.details):
             links_HWC = draw_links(pixels_HWC, self.regions[i], details)

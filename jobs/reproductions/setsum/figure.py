@@ -5,15 +5,15 @@ composite when only the first k tiles of the order are visible. As in the paper,
 that are classified correctly as a whole count. Intervals are percentile bootstraps over composites.
 """
 
-import io
 import itertools
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
 import pyarrow as pa
-from matplotlib.figure import Figure
 
+from pixel_quorum.analysis.report import figures
+from pixel_quorum.analysis.report.grid import Grid, Plot, Series
 from pixel_quorum.analysis.statistics import Band, compute_bootstrap_intervals
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.errors import UsageError
@@ -138,27 +138,18 @@ def format_accuracy_table(result: MethodAccuracy) -> str:
 
 def write_figure(run: RunDir, result: MethodAccuracy) -> str:
     """Plot the accuracies and the reference curves into `<out>/setsum.png`, and return its path."""
-    figure = Figure(figsize=(6.4, 4.2), layout="constrained")
-    axes = figure.subplots()
-    visible_percent_G = 100 * np.arange(N_TILES + 1) / N_TILES
-    for index, (method, band) in enumerate(result.accuracy.items()):
-        errors_2G = 100 * np.stack([band.mean_G - band.low_G, band.high_G - band.mean_G]).clip(0)
-        x_G = visible_percent_G + index / 3  # The offset keeps the error bars apart.
-        axes.errorbar(x_G, 100 * band.mean_G, errors_2G, lw=1.8, capsize=3, label=method)
-    line_styles = (":", "--", "-.")
-    for style, (name, accuracy_G) in zip(line_styles, result.reference_curves.items(), strict=True):
-        label = f"{name}, perfect model"
-        axes.plot(visible_percent_G, 100 * accuracy_G, style, color="0.45", lw=1.0, label=label)
-    axes.set(
-        xlabel="tiles visible (%)", ylabel="accuracy (%)", xticks=visible_percent_G, ylim=(-2, 102)
-    )
-    axes.set_title(f"Visual Set-Sum: insertion, {result.n_composites} composites")
-    axes.grid(alpha=0.25)
-    axes.legend(loc="upper left", fontsize=8, frameon=False)
-    buffer = io.BytesIO()
-    figure.savefig(buffer, format="png", dpi=150, metadata={"Software": None})
+    x_G = 100 * np.arange(N_TILES + 1) / N_TILES
+    series = [
+        Series(method, x_G, 100 * x.mean_G, 100 * x.low_G, 100 * x.high_G, kind="points")
+        for method, x in result.accuracy.items()
+    ]
+    for dashes, (name, y_G) in zip((":", "--", "-."), result.reference_curves.items(), strict=True):
+        style = {"color": "grey", "linestyle": dashes}
+        series.append(Series(f"{name}, perfect model", x_G, 100 * y_G, style=style))
+    title = f"Visual Set-Sum: insertion, {result.n_composites} composites"
+    plot = Plot(title, series, "tiles visible (%)", "accuracy (%)", y_range=(-2, 102))
     path = run.path("setsum.png")
-    run.write(path, buffer.getvalue())
+    run.write(path, figures.render_figure(figures.draw_figure([Grid([[plot]])], 4), "png", dpi=240))
     return path
 
 

@@ -71,7 +71,7 @@ def draw_figure(grids: Sequence[Grid], width_inches: float) -> Figure:
 def render_figure(figure: Figure, extension: str, dpi: int = 100, salt: str = "") -> bytes:
     """Return a reproducible file. `salt` keeps the IDs in an SVG apart from those of others."""
     buffer = io.BytesIO()
-    with matplotlib.rc_context(STYLE | {"svg.hashsalt": salt}), warnings.catch_warnings():
+    with matplotlib.rc_context({**STYLE, "svg.hashsalt": salt}), warnings.catch_warnings():
         # A character that the font lacks is drawn as a box, which needs no further warning.
         warnings.filterwarnings("ignore", "Glyph .* missing")
         figure.savefig(buffer, format=extension, dpi=dpi, metadata=METADATA_WITHOUT_DATE[extension])

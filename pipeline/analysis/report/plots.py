@@ -29,6 +29,9 @@ def escape_math(text: str) -> str:
 
 def draw_plot(axes: Axes, plot: Plot) -> list[tuple[Series, Artist]]:
     """Draw all but the title and the legend, and return each named series with its artist."""
+    if plot.y_linear_limit:
+        axes.set_yscale("symlog", linthresh=plot.y_linear_limit)
+        axes.yaxis.set_major_formatter("{x:g}")
     opacity = 0.15 if len(plot.series) <= MAX_STRONG_BANDS else 0.05
     artists = [
         (series, _draw_series(axes, series, shift, opacity))
@@ -40,9 +43,6 @@ def draw_plot(axes: Axes, plot: Plot) -> list[tuple[Series, Artist]]:
         _scale_x_axis(axes, plot.series)
     elif any(series.kind == "bars" for series in plot.series):  # They count whole numbers.
         axes.locator_params(integer=True, min_n_ticks=1)
-    if plot.y_linear_limit:
-        axes.set_yscale("symlog", linthresh=plot.y_linear_limit)
-        axes.yaxis.set_major_formatter("{x:g}")
     axes.set(xlabel=escape_math(plot.x_label), ylabel=plot.y_label, axisbelow=True)
     axes.set_xlim(plot.x_range, auto=not plot.x_range)
     axes.set_ylim(plot.y_range, auto=not plot.y_range)

@@ -36,8 +36,7 @@ def draw_images_by_methods(
     """Draw a few images with the explanation of each method. Unreadable images are left out."""
 
     def explain(row: GalleryRow | None) -> np.ndarray | None:
-        reader = row and gallery.read_image(row)
-        return draw_heatmap(row, reader) if row and reader else None
+        return draw_heatmap(row, reader) if row and (reader := gallery.read_image(row)) else None
 
     cells, lines = [method.cells for method in table.grid.listed_methods], []
     for rows in select_example_rows(stored_rows, cells, limit):
