@@ -151,3 +151,4 @@ def test_a_metric_is_plotted_against_the_passes_and_the_seconds(ablation):
     assert len({x.style["marker"] for x in plots[0].series[:3]}) == 3
     selected, _ = trade_offs.build_cost_grids(tables, ["other"])["cost"].plots
     assert [x.name for x in selected.series] == ["other"]
+    assert selected.series[0].style == plots[0].series[3].style  # Whatever its position.

@@ -16,6 +16,10 @@ Record = dict[str, str | float | None]
 MAX_DECIMALS = 6
 ARTICLE_WIDTH_POINTS = 345
 """The width of the text in LaTeX's `article`. A wider table has its intervals below the means."""
+SHRINK_TO_FIT = (
+    r"\providecommand{\resizebox}[3]{#3}% With graphicx, a table that is too wide shrinks.",
+    r"\resizebox{\ifdim\width>\linewidth\linewidth\else\width\fi}{!}{%",
+)
 TEXT_WIDTH = 100
 
 
@@ -217,13 +221,15 @@ class Table:
         caption = [format_caption(text)] if text else []
         environment = "table*" if self.is_wide else "table"
         rows = self._mark_up_rows(escape_latex, r"\textbf{{{}}}", r"\underline{{{}}}")
-        if self.is_wide and _estimate_width(self) > ARTICLE_WIDTH_POINTS:
+        may_overflow = self.is_wide and _estimate_width(self) > ARTICLE_WIDTH_POINTS
+        if may_overflow:
             rows = [[cell.replace(r" $\pm$", "\n" r"$\pm$") for cell in row] for row in rows]
         lines = [
             r"\centering",
             *([r"\footnotesize\setlength{\tabcolsep}{2pt}"] if self.is_wide else []),
             *caption,
             *([r"\smallskip"] if caption and self.is_wide else []),
+            *SHRINK_TO_FIT * may_overflow,
             rf"\begin{{tabular}}{{{alignment}}}",
             r"\toprule",
             _format_latex_row(list(map(escape_latex, self.heads))),
@@ -233,7 +239,7 @@ class Table:
                 for number, row in enumerate(rows)
             ),
             r"\bottomrule",
-            r"\end{tabular}",
+            r"\end{tabular}" + "}" * may_overflow,
             rf"\end{{{environment}}}",
         ]
         body = "\n".join(lines) + "\n"

@@ -54,9 +54,10 @@ def test_only_a_table_that_is_too_wide_has_its_intervals_below_the_means():
 
 
 @pytest.mark.skipif(not shutil.which("pdflatex"), reason="pdflatex is not installed")
-def test_the_table_of_a_sweep_fits_a_one_column_article(tmp_path):
-    tables = "".join(make_sweep_table(n_cells).to_latex() for n_cells in range(2, 7))
-    start = r"\documentclass{article}\usepackage{booktabs}\begin{document}"
+@pytest.mark.parametrize(("packages", "most_cells"), [("booktabs", 6), ("booktabs,graphicx", 12)])
+def test_the_table_of_a_sweep_fits_a_one_column_article(tmp_path, packages, most_cells):
+    tables = "".join(make_sweep_table(n_cells).to_latex() for n_cells in range(2, most_cells + 1))
+    start = rf"\documentclass{{article}}\usepackage{{{packages}}}\begin{{document}}"
     (tmp_path / "paper.tex").write_text(rf"{start}{tables}\end{{document}}", encoding="utf-8")
     command = ["pdflatex", "-draftmode", "-interaction=nonstopmode", "paper"]
     assert b"Overfull" not in subprocess.check_output(command, cwd=tmp_path)
