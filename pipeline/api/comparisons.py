@@ -167,7 +167,7 @@ def compare_methods(
         model: Whatever the command takes as `model=`, or a module, which is not changed.
         data: Whatever `audit` takes as its data set: a folder, a pattern of tars, a PyTorch or
             Hugging Face data set, or a loader. Labels are optional.
-        methods: The names that the command takes, such as `["moxi_fast", "captum.DeepLift"]`,
+        methods: The names that the command takes, such as `["moxi_fast", "captum.Saliency"]`,
             functions `(model, images, targets) -> heatmaps`, or instances of plugins. The keys of a
             dictionary name them. `controls` adds five that never ask the model. The default is
             MoXI, Grad-CAM and a random order.

@@ -26,7 +26,6 @@ from .cell_positions import (
     trace_positions,
 )
 from .feature_maps import MAX_MEASURED_LAYERS, MIN_USED_CELL_FRACTION, FeatureMap
-from .frozen_layers import run_with_graph
 from .layers import watch_outputs
 from .layout_detection import list_candidate_layouts
 from .map_layouts import MapLayout
@@ -78,7 +77,7 @@ class LayerPass:
                 return output.clone() if copies else None
 
         with watch_outputs({path: module.get_submodule(path) for path in paths}, record):
-            self.logits_BK: Tensor = run_with_graph(module, x_BCHW)
+            self.logits_BK: Tensor = module(x_BCHW)
 
     def select_calls(self, paths: Collection[str]) -> list[LayerCall]:
         """Return the calls of some layers that reach the output without passing another of them."""

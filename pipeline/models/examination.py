@@ -21,9 +21,9 @@ from ..core.system.devices import is_out_of_memory
 from ..core.system.error_messages import end_sentence, format_one_line
 from ..errors import RunError, UsageError
 from .final_softmax import ends_in_softmax
-from .frozen_layers import can_record_graph
+from .frozen_layers import GradientStops, ignore_gradient_stops
 from .layers import get_module_device, get_module_dtype
-from .logits_adapter import LogitsOf, OutputStep, skip_softmax
+from .logits_adapter import LogitsOf, OutputStep, detach_stored_tensors, skip_softmax
 from .loose_state import DEVICE_ERROR_PATTERN, describe_device_error
 from .outputs import (
     build_logits_selector,
@@ -33,7 +33,7 @@ from .outputs import (
 )
 from .settings import OutputKind
 from .tasks.segmenters import Segmenter, extract_logit_maps, is_segmentation_output
-from .tracing import OperationTracer, has_gradient, iter_all_operations
+from .tracing import OperationTracer, has_frozen_layer, has_gradient, iter_all_operations
 
 N_RANDOMNESS_CHECKS = 32
 """The number of repeated runs of a network that draws random numbers. They may rarely matter."""
@@ -153,17 +153,20 @@ class _NetworkTrial:
         """
         if self.first_output.requires_grad and not self._needs_gradients:
             self._needs_gradients = self._fails_without_gradients()
-        detach_input = not has_gradient(self.first_output)
+        is_frozen = has_frozen_layer(self.first_output) or not has_gradient(self.first_output)
+        stops = self._find_gradient_stops() if is_frozen else frozenset()
         input_dtype = None if self._input_dtype == self._weight_dtype else self._input_dtype
         wrap = partial(
             LogitsOf,
             self._network,
             [self._select_output, *steps],
-            detach_input=detach_input,
+            detach_input=is_frozen and not stops,
             input_dtype=input_dtype,
             needs_gradients=self._needs_gradients,
+            gradient_stops=stops,
+            has_frozen_branch=is_frozen and has_gradient(self.first_output),
         )
-        needs_wrapper = not self._has_usable_output or steps or detach_input or input_dtype
+        needs_wrapper = not self._has_usable_output or steps or is_frozen or input_dtype
         direct = wrap() if needs_wrapper or self._needs_gradients else self._network
         copying = wrap(copy_input=True)
         one_at_a_time = wrap(copy_input=True, one_at_a_time=True)
@@ -192,8 +195,6 @@ class _NetworkTrial:
                 "cannot be explained. Switch off any dropout, noise or running statistics that are "
                 "active in eval mode."
             )
-        if detach_input and can_record_graph(module, self._images_ICHW[:1]):
-            module.hides_graph = True  # pyright: ignore[reportArgumentType]
         return module
 
     @torch.no_grad()
@@ -243,6 +244,23 @@ class _NetworkTrial:
             "so its outputs may depend on the other images in a batch. Give its batch norms "
             "running statistics, or export it with a dynamic batch size."
         )
+
+    def _find_gradient_stops(self) -> GradientStops:
+        """Return the stops of a network with layers, if the gradient is whole without them."""
+        if not any(weight.ndim > 1 for weight in self._network.parameters()):
+            return frozenset()
+        x_1CHW = self._images_ICHW[:1].to(self._input_dtype, copy=True).requires_grad_()
+        try:
+            with ignore_gradient_stops(None) as stops:
+                traced, output = self._trace(0), self._network(x_1CHW.clone())
+            torch.autograd.grad(self._select_output(output).sum(), x_1CHW)
+        except Exception as error:  # The network may leave PyTorch, or use inference mode.
+            if is_out_of_memory(error):
+                raise
+            return frozenset()
+        finally:
+            detach_stored_tensors(self._network)
+        return frozenset(() if has_frozen_layer(self._select_output(traced)) else stops)
 
     def _fails_without_gradients(self) -> bool:
         """Check a network that has asked for the gradients of a tensor itself."""

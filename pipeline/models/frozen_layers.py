@@ -1,66 +1,70 @@
-"""Record the graph of a network that runs its layers under `no_grad`, or detaches their outputs.
+"""Record the graph of a network that runs layers under `no_grad`, or detaches their outputs.
 
-A linear probe does so to train only its head. Its output is still a differentiable function of its
-feature maps, and CAM methods need the whole graph to find and to place these maps.
+A linear probe or a side branch does so to train only a part. The output is still a differentiable
+function of the image, and a gradient that stopped there would not be that of the network.
 """
 
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
-from ..core.system.devices import is_out_of_memory
-from .logits_adapter import detach_stored_tensors
+GradientStops = frozenset[tuple[str, str]]
+"""The file and the name of each function in which a network stops the gradient."""
+_DETACHING = (
+    *(Tensor.detach, Tensor.detach_, torch.detach, torch.ops.aten.detach.default),
+    Tensor.data.__get__,  # pyright: ignore[reportAttributeAccessIssue]
+)
 
-_DETACHING = (Tensor.detach, Tensor.detach_, torch.detach, Tensor.data.__get__)  # pyright: ignore[reportAttributeAccessIssue]
 
+class _IgnoreStops(TorchFunctionMode):
+    """Ignores only the network's own stops, because the hooks of a method may rely on theirs."""
 
-class _IgnoreGradientStops(TorchFunctionMode):
-    """A context in which neither `no_grad` nor `detach` has an effect."""
+    def __init__(self, stops: GradientStops | None):
+        super().__init__()
+        self._stops = stops
+        self.ignored: set[tuple[str, str]] = set()
 
     def __torch_function__(
         self, func: Callable, types: Any, args: tuple[Any, ...] = (), kwargs: Any = None
     ) -> Any:
-        if func is torch._C._set_grad_enabled:
-            return None
-        return args[0] if args and func in _DETACHING else func(*args, **(kwargs or {}))
+        if args and (func is torch._C._set_grad_enabled or func in _DETACHING):
+            frame = sys._getframe(1)
+            while frame.f_back and frame.f_globals is vars(torch.autograd.grad_mode):
+                frame = frame.f_back
+            place = (frame.f_code.co_filename, frame.f_code.co_qualname)
+            if self._stops is None or place in self._stops:
+                self.ignored.add(place)
+                return args[0] if func in _DETACHING else None
+        return func(*args, **(kwargs or {}))
 
 
-def has_frozen_layers(module: nn.Module) -> bool:
-    """Return whether the examination has found that only such stops hide a network's graph."""
-    return any(getattr(part, "hides_graph", False) for part in module.modules())
-
-
-def run_with_graph(module: nn.Module, x_BCHW: Tensor) -> Tensor:
-    """Run a network, and also record its frozen layers if the images require gradients."""
-    if x_BCHW.requires_grad and torch.is_grad_enabled() and has_frozen_layers(module):
-        return _run_without_stops(module, x_BCHW)
-    return module(x_BCHW)
-
-
-def can_record_graph(module: nn.Module, x_BCHW: Tensor) -> bool:
-    """Try whether a gradient reaches the images of a network with layers, once it is recorded."""
-    if not any(weight.ndim > 1 for weight in module.parameters()):
-        return False
-    x_BCHW = x_BCHW.clone().requires_grad_()
-    try:
-        torch.autograd.grad(_run_without_stops(module, x_BCHW).sum(), x_BCHW)
-    except Exception as error:  # The network may leave PyTorch, or use inference mode.
-        if is_out_of_memory(error):
-            raise
-        return False
-    return True
-
-
-def _run_without_stops(module: nn.Module, x_BCHW: Tensor) -> Tensor:
+@contextmanager
+def ignore_gradient_stops(stops: GradientStops | None) -> Iterator[set[tuple[str, str]]]:
+    """Let gradients pass some stops, or all stops for None, and collect those that occur."""
     # Code that expects no graph may overwrite values that the graph needs, as in `x /= x.norm()`.
     keep_copies = torch.autograd.graph.saved_tensors_hooks(
         lambda x: x.detach().clone() if x.requires_grad else x, lambda x: x
     )
-    try:
-        with keep_copies, _IgnoreGradientStops():
-            return module(x_BCHW.clone())
-    finally:
-        detach_stored_tensors(module)
+    with keep_copies, _IgnoreStops(stops) as mode:
+        yield mode.ignored
+
+
+@contextmanager
+def record_frozen_layers(network: nn.Module, stops: GradientStops) -> Iterator[None]:
+    """Let each call of a network ignore its stops, unless the caller has turned gradients off."""
+    call = ExitStack()
+
+    def begin(*_: Any) -> None:
+        if torch.is_grad_enabled():
+            call.enter_context(ignore_gradient_stops(stops))
+
+    with (
+        network.register_forward_pre_hook(begin),
+        network.register_forward_hook(lambda *_: call.close(), prepend=True, always_call=True),
+    ):
+        yield

@@ -6,7 +6,6 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from .frozen_layers import run_with_graph
 from .layers import watch_outputs
 from .map_layouts import Axes
 
@@ -95,7 +94,7 @@ def record_layer_outputs(
 
     with torch.inference_mode(False), torch.set_grad_enabled(with_gradients):
         with watch_outputs(dict(module.named_modules()), record):
-            logits = run_with_graph(module, x_BCHW.clone().requires_grad_(with_gradients))
+            logits = module(x_BCHW.clone().requires_grad_(with_gradients))
         if with_gradients:
             _measure_used_fractions(list(outputs.values()), logits, head_input)
     return list(outputs.values())

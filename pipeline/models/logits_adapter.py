@@ -9,6 +9,7 @@ from torch import Tensor, nn
 from torch.utils._pytree import tree_leaves, tree_map_only
 
 from .final_softmax import SoftmaxRecorder
+from .frozen_layers import GradientStops, ignore_gradient_stops
 from .layers import copy_shallowly
 
 OutputStep = Callable[[Any], Any]
@@ -29,17 +30,17 @@ class LogitsOf(nn.Module):
         detach_input: Whether to detach the images, for a network that passes no gradient back.
         input_dtype: The dtype of the network's input, if it differs from that of the weights.
         needs_gradients: Whether the forward pass fails without them, as when it hooks a tensor.
+        gradient_stops: The uses of `no_grad` and `detach` that a pass with gradients ignores.
+        has_frozen_branch: Whether the network's own gradient passes some layers, but not others.
 
     Attributes:
         softmax_width: The number of classes if the input of the network's final softmax replaces
             the result of `steps`, and otherwise 0. See `skip_softmax`.
         reads_range_of_batch: Whether only an image with larger values affects the others.
-        hides_graph: Whether only `no_grad` or `detach` keeps the gradient from the images.
     """
 
     softmax_width = 0
     reads_range_of_batch = False
-    hides_graph = False
     _wraps_only_to_skip = False
 
     def __init__(
@@ -52,6 +53,8 @@ class LogitsOf(nn.Module):
         detach_input: bool = False,
         input_dtype: torch.dtype | None = None,
         needs_gradients: bool = False,
+        gradient_stops: GradientStops = frozenset(),
+        has_frozen_branch: bool = False,
     ):
         super().__init__()
         self.network = network
@@ -61,6 +64,8 @@ class LogitsOf(nn.Module):
         self.detach_input = detach_input
         self.input_dtype = input_dtype
         self.needs_gradients = needs_gradients
+        self.gradient_stops = gradient_stops
+        self.has_frozen_branch = has_frozen_branch
         self.training = getattr(network, "training", False)
 
     def forward(self, x_BCHW: Tensor) -> Tensor:
@@ -81,14 +86,18 @@ class LogitsOf(nn.Module):
                 )
         if self.detach_input and not self.needs_gradients:
             x_BCHW = x_BCHW.detach()
-        if self.copy_input:
+        thaws = bool(self.gradient_stops) and x_BCHW.requires_grad and torch.is_grad_enabled()
+        if self.copy_input or thaws:
             x_BCHW = x_BCHW.to(copy=True, memory_format=torch.contiguous_format)
         if self.input_dtype is not None:
             x_BCHW = x_BCHW.to(self.input_dtype)
         recorder = SoftmaxRecorder(self.softmax_width) if self.softmax_width else None
-        with recorder or nullcontext():
+        with (
+            recorder or nullcontext(),
+            ignore_gradient_stops(self.gradient_stops) if thaws else nullcontext(),
+        ):
             output = self.network(x_BCHW)
-        if self.needs_gradients:
+        if self.needs_gradients or thaws:
             detach_stored_tensors(self.network)
         if recorder is not None:
             return recorder.collect_logits(len(x_BCHW))

@@ -20,7 +20,6 @@ from .cpu_passes.conv_fusion import fold_and_fuse_copy
 from .cpu_passes.packed_convs import can_run_packed, pack_convolutions
 from .cpu_passes.shared_passes import SharingNetwork, share_passes
 from .feature_maps import FeatureMap, find_feature_map, tap_input
-from .frozen_layers import has_frozen_layers
 from .layer_outputs import record_layer_outputs
 from .layers import get_module_dtype, make_example_image
 from .logits_adapter import LogitsOf
@@ -227,7 +226,7 @@ class Model:
     @property
     def for_cams(self) -> Model:
         """The model whose `feature_layer` to read. Merging never changes the last feature map."""
-        return self.unmerged if self.cam_layer or has_frozen_layers(self.unmerged_module) else self
+        return self.unmerged if self.cam_layer else self
 
     def find_layer_path(self, name: str) -> str:
         """Find a layer in `unmerged.module`, which may be a wrapper around the user's network.

@@ -81,8 +81,6 @@ def describe_output(
     gradients, gradients_text = "logits", "gradients follow the logits"
     if getattr(module, "detach_input", False):
         gradients, gradients_text = None, "the network passes no gradients back"
-        if getattr(module, "hides_graph", False):
-            gradients_text += ", except to the built-in CAMs"
     elif skips_softmax:
         gradients_text += " before the softmax"
     elif invert_softmax in steps or is_normalised:

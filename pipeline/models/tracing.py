@@ -22,6 +22,7 @@ class Operation(NamedTuple):
     """A node in the graph of the operations that depend on the image.
 
     `name` is empty for the image itself. `inputs` produced the arguments that depend on the image.
+    `passes_gradient` says whether a gradient flows through this operation and on to the image.
     """
 
     name: str = ""
@@ -65,7 +66,8 @@ class OperationTracer(TorchDispatchMode):
         traced_inputs = [arg for arg in tree_leaves((args, kwargs)) if hasattr(arg, "_producer")]
         name = func._schema.name.partition("::")[2].rstrip("_")
         producers = tuple(tensor._producer for tensor in traced_inputs)
-        operation = Operation(name, producers, _passes_gradient(func))
+        reaches_image = any(producer.passes_gradient for producer in producers)
+        operation = Operation(name, producers, reaches_image and _passes_gradient(func))
         result = func(*args, **kwargs)
         # Fused attention has the tag because it supports dropout, even if its dropout is off.
         if torch.Tag.nondeterministic_seeded in func.tags and "attention" not in name:
@@ -84,7 +86,10 @@ def _passes_gradient(func: Any) -> bool:
     """Return whether a gradient flows through a dispatched operator in the current grad mode."""
     has_kernel = torch._C._dispatch_has_kernel_for_dispatch_key
     is_differentiable = func.namespace == "aten" or has_kernel(func.name(), "Autograd")
-    return torch.is_grad_enabled() and is_differentiable and "detach" not in func.name()
+    # An `autograd.Function`, such as a checkpoint, turns both modes off, but passes a gradient.
+    is_in_function = not (torch._C._is_fwd_grad_enabled() or torch.is_inference_mode_enabled())
+    is_recorded = torch.is_grad_enabled() or is_in_function
+    return is_recorded and is_differentiable and "detach" not in func.name()
 
 
 def iter_last_operations(
@@ -117,5 +122,15 @@ def has_gradient(tensor: Tensor) -> bool:
 
     The tensor must have been computed under an `OperationTracer`.
     """
-    reachable = iter_last_operations(tensor, lambda operation: not operation.passes_gradient)
-    return any(not operation.name for operation in reachable)
+    return hasattr(tensor, "_producer") and tensor._producer.passes_gradient  # pyright: ignore[reportAttributeAccessIssue]
+
+
+def has_frozen_layer(tensor: Tensor) -> bool:
+    """Check whether a traced tensor depends on a layer that its gradient does not pass.
+
+    A straight-through estimator also stops a gradient, but leads it through all layers.
+    """
+    reached = iter_last_operations(tensor, lambda operation: not operation.passes_gradient)
+    passed = {id(operation) for operation in reached if operation.passes_gradient}
+    operations = iter_all_operations(tensor)
+    return any(LAYER_NAME_PATTERN.search(x.name) and id(x) not in passed for x in operations)

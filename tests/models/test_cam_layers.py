@@ -3,8 +3,10 @@
 from collections.abc import Callable
 
 import pytest
+import pytorch_grad_cam
 import timm
 import torch
+from pytorch_grad_cam.utils.model_targets import ClassifierOutputTarget
 from torch import Tensor, nn
 from torch.nn import functional as F  # noqa: N812 - the usual abbreviation
 
@@ -114,10 +116,59 @@ FROZEN = {
 
 @pytest.mark.parametrize("cam_layer", [None, "a.features"])
 @pytest.mark.parametrize("run", FROZEN.values(), ids=FROZEN)
-def test_frozen_backbone_gets_its_cam_but_no_input_gradient(run, cam_layer):
+def test_frozen_backbone_gets_its_cam_and_its_gradient(run, cam_layer):
     a = Member(1)
     model = load(run, cam_layer, a=a)
     assert_gradcam(model, a.draw(IMAGES))
+    if run is not pool_and_scale_in_place:  # Its square root has no gradient at 0.
+        assert_gradient(model, a)
+
+
+def assert_gradient(model: Model, plain: Callable[[Tensor], Tensor]) -> None:
+    x = IMAGES.clone().requires_grad_()
+    (expected,) = torch.autograd.grad(plain(x)[range(2), TARGETS].sum(), x)
+    torch.testing.assert_close(compute_input_gradients(model, IMAGES, TARGETS, "logit"), expected)
+
+
+def detach_input(n: Network, x: Tensor) -> Tensor:
+    return n.a(x.detach())
+
+
+def checkpoint_member(n: Network, x: Tensor) -> Tensor:
+    return torch.utils.checkpoint.checkpoint(n.a, x, use_reentrant=True)
+
+
+@pytest.mark.filterwarnings("ignore:None of the inputs have requires_grad")
+@pytest.mark.parametrize(
+    "branch", [FROZEN["no_grad"], FROZEN["detach"], detach_input, checkpoint_member]
+)
+def test_gradient_passes_a_frozen_branch(branch):
+    a, b = Member(1), Member(2)
+    assert_gradient(load(lambda n, x: branch(n, x) + n.b(x), a=a, b=b), lambda x: a(x) + b(x))
+
+
+def test_library_in_a_function_gets_the_frozen_branch_and_keeps_its_own_detach():
+    def cam(model, images, targets):
+        with pytorch_grad_cam.GradCAM(model, [model.a.features]) as explainer:
+            return explainer(images, [ClassifierOutputTarget(target) for target in targets])
+
+    frozen, plain = (
+        explain(Network(run, a=Member(1), b=Member(2)), IMAGES, 1, method=cam, grid=4).scores
+        for run in (lambda n, x: n.a(x).detach() + n.b(x), lambda n, x: n.a(x) + n.b(x))
+    )
+    torch.testing.assert_close(frozen, plain)
+
+
+def test_straight_through_estimator_keeps_its_gradient():
+    def run(n: Network, x: Tensor) -> Tensor:
+        maps = n.a.features(x)
+        return n.a.head((maps + (maps.round() - maps).detach()).mean((2, 3)))
+
+    assert_gradient(load(run, a=(a := Member(1))), a)
+
+
+def test_branch_that_cannot_be_recorded_gives_no_partial_gradient():
+    model = load(lambda n, x: n.b(x) + torch.inference_mode()(n.a)(x), a=Member(1), b=Member(2))
     with pytest.raises(UsageError, match="no_grad, inference_mode or detach"):
         compute_input_gradients(model, IMAGES, TARGETS, "logit")
 

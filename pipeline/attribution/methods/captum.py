@@ -23,9 +23,11 @@ from ...inference.game import Game
 from ...inference.masking import Masking, WholeImageProgram
 from ...inference.masking.zero import Zero
 from ...models import Model
+from ...models.layers import make_example_image
 from ...models.map_layouts import ImageTokenLayout, MapLayout, expose_feature_maps
 from ...models.merged_layers import ORIGINAL_LAYERS, trace_output_use
 from .base import MethodCoroutine, ScoringMethod, use_for_all_objectives
+from .captum_layers import NON_LINEAR, RELU, WithActivationLayers
 from .feature_layer import describe_feature_map, upsample_maps
 from .heatmaps import rank_players_by_heatmap
 
@@ -34,6 +36,8 @@ N_DEFAULT_BASELINES = 2
 CHANNELS_FIRST_CLASSES = ("LayerGradCam", "GuidedGradCam")
 """The classes that take a layer's second axis for its channels. The others treat all axes alike."""
 LAYER_INPUT_ARGUMENTS = ("attribute_to_layer_input", "attribute_to_neuron_input")
+ACTIVATION_CLASSES = ("Guided", "Deconvolution", "DeepLift")
+"""The parts of the names of the classes that change the backward pass of activations."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,7 +47,8 @@ class Captum(ScoringMethod):
     The class explains the target's logit, one image at a time, with Captum's own defaults. If it
     requires `baselines`, they are the normalised image 0. If it takes a `feature_mask`, its
     features are the players. The attribution of a layer is arranged on the image's grid, as for
-    gradcam, and resized bilinearly to the input.
+    gradcam, and resized bilinearly to the input. The rules for activations, as in GuidedBackprop
+    and DeepLift, also apply where the network calls an activation as a function.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.captum.Captum"
@@ -95,6 +100,10 @@ class Captum(ScoringMethod):
         return "layer" in read_parameters(self._class)
 
     @property
+    def _changes_activations(self) -> bool:
+        return any(part in self._class_name for part in ACTIVATION_CLASSES)
+
+    @property
     def _reads_layer_input(self) -> bool:
         return any(map(self.arguments.get, LAYER_INPUT_ARGUMENTS))
 
@@ -103,8 +112,31 @@ class Captum(ScoringMethod):
         fields = {"captum": version("captum"), **describe_feature_map(model)}
         with suppress(UsageError):  # It is raised again, with the method's name, in the first run.
             if self._needs_layer and self._was_layer_misread(model.unmerged):
-                return fields | ORIGINAL_LAYERS
-        return fields
+                fields |= ORIGINAL_LAYERS
+        return fields | ({"activations": "all"} if self._had_plain_gradients(model) else {})
+
+    def prepare_network(self, model: Model) -> nn.Module:
+        """Return a network in which the class finds all activations, or raise UsageError."""
+        if not self._changes_activations:
+            return model.module
+        from captum.attr._core.deep_lift import SUPPORTED_NON_LINEAR
+
+        is_deeplift = "DeepLift" in self._class_name
+        rules = (NON_LINEAR, SUPPORTED_NON_LINEAR) if is_deeplift else (RELU, [nn.ReLU])
+        x_1CHW = make_example_image(model.preprocessing["input_size"]).to(model.device, model.dtype)
+        network = WithActivationLayers(model.module, *rules, x_1CHW)
+        if not (network.has_activations or is_deeplift):
+            raise UsageError(
+                f"Captum's {self._class_name} changes the gradient at each ReLU, but this network "
+                "has none, so it would give the plain gradient. Choose another method."
+            )
+        if is_deeplift and network.has_products:
+            raise UsageError(
+                f"Captum's {self._class_name} has no rule for attention, gates or layer norms, so "
+                "its values would not add up to the change of this network's logit. Use "
+                "integrated_gradients instead."
+            )
+        return network if network.layers else model.module
 
     def find_layers(self, model: Model) -> list[str]:
         """Return the path of any layer that is read, or raise UsageError if it gives no map."""
@@ -112,6 +144,14 @@ class Captum(ScoringMethod):
             return []
         self._find_layout(model.unmerged)
         return [self._find_layer_path(model.unmerged)]
+
+    def _had_plain_gradients(self, model: Model) -> bool:
+        """Return whether earlier releases have left the class without a rule at some layer."""
+        if not self._changes_activations:
+            return False
+        with suppress(UsageError):
+            return self.prepare_network(model.unmerged) is not model.unmerged_module
+        return True
 
     def _was_layer_misread(self, model: Model) -> bool:
         """Return whether earlier releases may have read other values, or mistaken their axes."""
@@ -134,10 +174,16 @@ class Captum(ScoringMethod):
         return use_for_all_objectives(attribution, self.objectives)
 
     def attribute(
-        self, model: Model, image_1CHW: Tensor, regions_HW: Tensor, target: int
+        self,
+        model: Model,
+        image_1CHW: Tensor,
+        regions_HW: Tensor,
+        target: int,
+        network: nn.Module | None = None,
     ) -> Tensor:
-        """Call Captum for one image, and return its heatmap (H, W)."""
-        call_captum = partial(self._call_captum, model, image_1CHW, regions_HW, target)
+        """Return Captum's heatmap (H, W) of one image. `network` spares its preparation."""
+        network = self.prepare_network(model) if network is None else network
+        call_captum = partial(self._call_captum, network, image_1CHW, regions_HW, target)
         if not self._needs_layer:
             return call_captum()[0].sum(0)
         layer = model.module.get_submodule(self._find_layer_path(model))
@@ -152,16 +198,21 @@ class Captum(ScoringMethod):
         return upsample_maps(model, maps_1Dhw.sum(1))[0]
 
     def _call_captum(
-        self, model: Model, image_1CHW: Tensor, regions_HW: Tensor, target: int, *layer: nn.Module
+        self,
+        network: nn.Module,
+        image_1CHW: Tensor,
+        regions_HW: Tensor,
+        target: int,
+        *layer: nn.Module,
     ) -> Tensor:
         """Return Captum's attribution of the input or of the layer, detached and in fp32."""
-        explainer = self._class(model.module, *layer)
+        explainer = self._class(network, *layer)
         parameters = read_parameters(explainer.attribute)
         arguments: dict[str, Any] = {}
         if "target" in parameters:  # The classes for neurons explain no output.
             arguments["target"] = target
         if "feature_mask" in parameters:
-            arguments["feature_mask"] = to_device(regions_HW, model.device)[None, None]
+            arguments["feature_mask"] = to_device(regions_HW, image_1CHW.device)[None, None]
         if "baselines" in parameters and parameters["baselines"].default is inspect.Parameter.empty:
             arguments["baselines"] = image_1CHW.new_zeros(
                 N_DEFAULT_BASELINES, *image_1CHW.shape[1:]
@@ -222,11 +273,12 @@ class _CaptumProgram(WholeImageProgram):
     ) -> list[tuple[Tensor, int]]:
         """Explain the images one by one, so that no result depends on the batch."""
         model = model.unmerged if self.method.looks_inside else model
-        results = [self._explain_row(model, row) for piece in pieces for row in piece]
+        network = self.method.prepare_network(model)
+        results = [self._explain_row(model, network, row) for piece in pieces for row in piece]
         count_forwards(sum(n_forwards for _, n_forwards in results))
         return results
 
-    def _explain_row(self, model: Model, row: _CaptumRow) -> tuple[Tensor, int]:
+    def _explain_row(self, model: Model, network: nn.Module, row: _CaptumRow) -> tuple[Tensor, int]:
         """Return an image's heatmap on the host, and the number of images that the model saw."""
         batch_sizes: list[int] = []
         image_1CHW = to_device(row.image_CHW, model.device).to(model.dtype)[None]
@@ -234,7 +286,7 @@ class _CaptumProgram(WholeImageProgram):
             lambda _, inputs, logits_BK: batch_sizes.append(len(logits_BK))
         )
         with counting, seed_global_generators(row.seed, model.device):
-            heat_HW = self.method.attribute(model, image_1CHW, row.regions_HW, row.target)
+            heat_HW = self.method.attribute(model, image_1CHW, row.regions_HW, row.target, network)
         return to_host(heat_HW), sum(batch_sizes)
 
 

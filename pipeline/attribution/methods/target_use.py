@@ -25,6 +25,8 @@ Edit = Callable[[nn.Module], AbstractContextManager]
 
 MARGIN = 0.05
 """A lifted logit exceeds the top logit by this share of the range of all logits, up to 10."""
+JUMP_STEPS = (0.02, 1)
+"""A probability moves far within one margin, whereas 16 bits may round a small step away."""
 MIN_JUMP = 4
 """A change of the top class must move a result this many times as far as an equal step does."""
 ADVICE = (
@@ -83,16 +85,27 @@ class TargetedCalls:
             return "target", True
         above = self._attempt(self._lift(rival, 1), target)
         if above is not None and not are_equal(result, above):
-            if are_equal(above, self._attempt(self._lift(rival, 1 / MARGIN), target)):
+            steps = ((above, 1 / MARGIN), (result, -1))
+            if all(are_equal(x, self._attempt(self._lift(rival, n), target)) for x, n in steps):
                 return "top class", varies(above)
-            # A function of all outputs, such as their entropy, changes without a jump.
-            below, further = (self._attempt(self._lift(rival, x), target) for x in (-1, 3))
-            if _measure_distance(above, below) > MIN_JUMP * _measure_distance(above, further):
+            if any(self._jumps(rival, target, step) for step in JUMP_STEPS):
                 return "top value", True
         rotated = self._attempt(self._reorder(torch.arange(len(self._logits_K)).roll(1)), target)
         if rotated is None or are_equal(result, rotated):
             return "no class", varies(result)
         return "fixed class", True
+
+    def _jumps(self, rival: int, target: int, step: float) -> bool:
+        """Check whether the result jumps when a rival overtakes the top class by some margins.
+
+        A function of all outputs, such as their entropy, changes without a jump.
+        """
+        below, above, further = (
+            self._attempt(self._lift(rival, n_steps * step), target) for n_steps in (-1, 1, 3)
+        )
+        if above is None or are_equal(above, below):
+            return False
+        return _measure_distance(above, below) > MIN_JUMP * _measure_distance(above, further)
 
     def _choose_edit(self, use: TargetUse | None, target: int) -> Edit | None:
         """Return the edit with which the function explains the target, or raise UsageError."""

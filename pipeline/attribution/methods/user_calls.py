@@ -2,7 +2,7 @@
 
 from bdb import BdbQuit
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
@@ -19,6 +19,7 @@ from ...errors import UsageError
 from ...inference.engine import ForwardCounter, ObjectRows
 from ...inference.masking import WholeImageProgram
 from ...models import Model
+from ...models.frozen_layers import record_frozen_layers
 from ...models.library_patches import confine_patches
 from ...models.logits_adapter import LogitsOf, OutputStep
 from ...models.outputs import expand_binary_logit
@@ -103,6 +104,7 @@ def call_user_function[Result: (Tensor, float)](
         with (
             return_logits(model, network) if needs_hooks else nullcontext(),
             edit(network) if edit else nullcontext(),
+            _complete_gradients(model, network),
             _restore_torch_state(),
             confine_patches(source, sandbox.patches),
             loader.open(model.device) as function,
@@ -156,6 +158,17 @@ def describe_single_logit(model: Model) -> dict[str, Any]:
     """Return an entry for the fingerprint of a function if the network has a single logit."""
     has_one_logit = expand_binary_logit in get_steps(model)
     return {"single_logit": "expanded"} if has_one_logit else {}
+
+
+def _complete_gradients(model: Model, network: nn.Module) -> AbstractContextManager:
+    """Let a copy of the network give whole gradients, or none, as the model itself does."""
+    adapters = (part for part in model.unmerged_module.modules() if isinstance(part, LogitsOf))
+    for adapter in adapters:
+        if adapter.gradient_stops:
+            return record_frozen_layers(network, adapter.gradient_stops)
+        if adapter.has_frozen_branch:
+            return convert_logits(model, Tensor.detach, network)
+    return nullcontext()
 
 
 def _has_class_logits(model: Model) -> bool:

@@ -80,10 +80,13 @@ BUILDERS = {
 
 
 @cache
-def load(kind):
+def load(kind, has_relus=False):
     """Return a network, and the model that a worker would make of a copy of it."""
     torch.manual_seed(0)
     network = BUILDERS[kind]().eval()
+    for path, layer in list(network.named_modules()):
+        if has_relus and path.endswith("mlp"):
+            layer.act = nn.ReLU()
     for values in network.state_dict().values():
         if values.is_floating_point():
             values += 0.2 * torch.randn_like(values)
@@ -162,6 +165,12 @@ def test_every_class_equals_plain_captum_or_is_refused_with_its_cause(name, kind
     if name.endswith(("Attribution", "Base", "Permutation")):
         check_refusal(Captum(name=name), "a single image" if "Perm" in name else "a base class")
         return
+    if kind != "cnn" and any(part in name for part in ("Guided", "Deconvolution", "DeepLift")):
+        method = Captum(name=name, arguments=choose_arguments(name))
+        check_refusal(method, "no rule for attention" if "DeepLift" in name else "has none")
+        if "DeepLift" in name:
+            return
+        network, model = load(kind, has_relus=True)
     arguments = choose_arguments(name)
     for path in LAYERS[kind] if "layer" in inspect.signature(CLASSES[name]).parameters else [None]:
         method = Captum(name=name, layer=path, arguments=arguments)

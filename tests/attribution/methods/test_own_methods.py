@@ -3,6 +3,7 @@
 import io
 import json
 import tarfile
+import warnings
 import zlib
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,6 +16,7 @@ import torch
 from captum import attr
 from PIL import Image
 from torch import nn
+from torchvision.models.googlenet import Inception
 
 from pixel_quorum.api import explain
 from pixel_quorum.attribution.methods import HeatMap
@@ -103,6 +105,54 @@ def test_a_class_of_captum_runs_reproducibly_and_leaves_the_generators_alone(
     second = explain(network, image_1CHW, method=method, grid=2)
     np.testing.assert_array_equal(first.scores, second.scores)
     assert states == (np.random.get_state()[1].tolist(), torch.get_rng_state().tolist())
+
+
+class Functional(nn.Module):
+    """Calls its activation and its pooling as functions."""
+
+    def __init__(self, activate):
+        super().__init__()
+        torch.manual_seed(0)
+        self.first, self.second = nn.Conv2d(3, 4, 3, padding=1), nn.Conv2d(4, 4, 3, padding=1)
+        self.activate, self.head = activate, nn.Linear(4, 3)
+
+    def forward(self, x):
+        x = nn.functional.max_pool2d(self.activate(self.first(x)), 2)
+        return self.head(self.activate(self.second(x)).mean((2, 3)))
+
+
+@pytest.mark.parametrize("relu", [torch.relu, torch.Tensor.relu_, nn.functional.relu])
+@pytest.mark.parametrize("name", ["GuidedBackprop", "Deconvolution", "GuidedGradCam", "DeepLift"])
+def test_captum_changes_functions_as_it_changes_modules(name, relu):
+    network, image_1CHW = Functional(relu), torch.randn(1, 3, 8, 8)
+    # Without a copy between two hooked layers, Captum would lose the rule of the second.
+    layers = (network.first, nn.ReLU(), nn.ZeroPad2d(0), nn.MaxPool2d(2), network.second, nn.ReLU())
+    twin = nn.Sequential(*layers, nn.AdaptiveAvgPool2d(1), nn.Flatten(), network.head)
+    explainer = getattr(attr, name)(twin, *[network.first] * (name == "GuidedGradCam"))
+    with warnings.catch_warnings(action="ignore"):
+        expected_1HW = explainer.attribute(image_1CHW, target=2).sum(1).detach()
+    result = explain(network, image_1CHW, 2, method=Captum(name=name, layer="first"), grid=8)
+    assert expected_1HW.any()
+    np.testing.assert_allclose(result.scores[0], expected_1HW.flatten(), atol=1e-7, rtol=1e-3)
+
+
+@pytest.mark.parametrize("activate", [nn.GELU(), nn.SiLU(inplace=True), torch.tanh])
+def test_deeplift_splits_the_change_of_the_logit_with_any_activation(activate):
+    network, image_1CHW = Functional(activate), 3 * torch.randn(1, 3, 8, 8)
+    network.second = Inception(4, 1, 2, 1, 2, 1, 1).eval()
+    network.second.branch4[0] = nn.ReLU()  # It shares its input with the other branches.
+    result = explain(network, image_1CHW, 2, method=Captum(name="DeepLift"), grid=8)
+    change = (network(image_1CHW) - network(0 * image_1CHW))[0, 2].item()
+    assert float(sum(result.scores[0])) == pytest.approx(change, rel=1e-3)
+
+
+@pytest.mark.parametrize(
+    ("name", "cause"), [("GuidedBackprop", "has none"), ("DeepLift", "no rule for attention")]
+)
+def test_captum_is_refused_where_it_has_no_rule(name, cause):
+    network = Functional(lambda x: x * x.mean(1, keepdim=True).sigmoid())
+    with pytest.raises(UsageError, match=cause):
+        explain(network, torch.randn(1, 3, 8, 8), method=Captum(name=name), grid=2)
 
 
 def test_captum_counts_its_passes_and_suggests_names(network):

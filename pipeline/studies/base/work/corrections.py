@@ -50,6 +50,8 @@ def describe_for_model(component: Any, model: Model) -> Any:
     description = describe_component(component, model)
     entries = describe_logit_reading(component, model) | _describe_untried_function(component)
     entries |= describe_colours(component, model)
+    if getattr(model.unmerged_module, "has_frozen_branch", False):
+        entries |= {"gradients": "through frozen branches"}
     return description | entries if entries else description
 
 
