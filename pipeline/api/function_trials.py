@@ -4,8 +4,13 @@ Copies of the functions run, so that the caller's own objects remember nothing o
 """
 
 import json
+import threading
+import time
+from contextlib import AbstractContextManager, nullcontext, suppress
 from pathlib import Path
 from typing import Any
+
+from torch import nn
 
 from ..core.components.options import read_options
 from ..core.components.user_code.debugging import skip_breakpoints
@@ -26,9 +31,11 @@ from ..runtime.run.workers.local_pool import choose_local_device
 from ..studies.base.work import load_configured_model
 from ..studies.base.work.trials import Subject, TrialImage
 from .caller_process import borrow_process
-from .caller_warnings import warn_caller
 
-NOT_COMPARED = "The results of the workers cannot be compared with this process."
+CPU_PATIENCE_S = 5.0
+"""The longest time that the caller's CPU spends on the trial of a GPU."""
+ADVICE = "Apply it inside the function, or pass workers=0."
+UNCHECKED_ADVICE = "A function with a code_version is not compared."
 
 
 def answer_trial_request(folder: str) -> None:
@@ -50,35 +57,42 @@ def answer_trial_request(folder: str) -> None:
 
 def _explain_difference(settings: dict[str, Any], directory: Storage) -> str:
     """Return the refusal, if any. This process uses its own GPU if the workers use one."""
-    trials, device = read_trials(directory), "cpu"
+    trials = read_trials(directory)
+    admit_stored_functions(settings, Storage(settings["out"]))
     if any(trial.environment["device"] != "cpu" for trial in trials.values()):
-        device = choose_local_device(read_options(RunOptions, settings))
+        with suppress(UsageError, RuntimeError):  # The GPU may be full, or admit only the worker.
+            device = choose_local_device(read_options(RunOptions, settings))
+            return _compare_on(device, settings, directory)
     try:
-        admit_stored_functions(settings, Storage(settings["out"]))
-        model = load_configured_model(settings, device)
-        with confine_patches(model.unmerged_module, {}):
-            repetitions = {
-                subject.setting: _repeat(subject, trials[subject.key], directory)
-                for subject in build_subjects(settings, model)
-                if subject.key in trials
-            }
-    except (UsageError, RuntimeError) as error:  # The GPU may be full, or admit only the worker.
-        warn_caller(f"{NOT_COMPARED} {format_one_line(error)}")
-        return ""
+        return _compare_on("cpu", settings, directory)
+    except (UsageError, RuntimeError) as error:
+        return (
+            "Your functions cannot be compared with those of the workers, because this process "
+            f"cannot run the model: {format_one_line(error)} {UNCHECKED_ADVICE}"
+        )
+
+
+def _compare_on(device: str, settings: dict[str, Any], directory: Storage) -> str:
+    """Explain a difference that the hardware cannot cause, or a patch that may cause one."""
+    model, trials = load_configured_model(settings, device), read_trials(directory)
+    with confine_patches(model.unmerged_module, {}):
+        repetitions = {
+            subject.setting: _repeat(subject, trials[subject.key], directory)
+            for subject in build_subjects(settings, model)
+            if subject.key in trials
+        }
     cause = "Something that this process has changed, such as a library,"
     if patches := list_library_patches(model.unmerged_module):
         cause = f"The patch of {', '.join(patches)}"
-    advice = "Apply it inside the function, or pass workers=0."
-    suspicion = f"{cause} may not reach the workers. {advice}"
     for setting, repetition in repetitions.items():
-        if repetition.error:
+        if repetition.error and (repetition.is_certain or patches):
             text = repetition.describe(setting, "between your process and the workers")
-            if repetition.is_certain or patches:
-                return f"{text} {cause} does not reach them. {advice}"
-            warn_caller(f"{text} Their hardware or their libraries differ from yours. {suspicion}")
-        elif repetition.obstacle or (repetition.is_incomparable and patches):
-            sentences = [NOT_COMPARED, repetition.obstacle, suspicion if patches else ""]
-            warn_caller(f"{setting}: {' '.join(filter(None, sentences))}")
+            return f"{text} {cause} does not reach them. {ADVICE}"
+        if repetition.obstacle and patches:
+            return (
+                f"{setting}: {cause} does not reach the workers, and it is unknown whether that "
+                f"changes the result. {repetition.obstacle} {ADVICE} {UNCHECKED_ADVICE}"
+            )
     return ""
 
 
@@ -86,8 +100,20 @@ def _repeat(subject: Subject, trial: Trial, directory: Storage) -> Repetition:
     content = read_trial_image(directory, trial.image)
     assert content is not None
     on_gpu = subject.model.device.type != "cpu"
-    try:
-        with announce_if_slow(describe_trial(subject.setting, "your process", on_gpu=on_gpu)):
-            return TrialCalls().repeat(subject, TrialImage.decode(content), trial)
-    except UsageError as error:
-        return Repetition(obstacle=str(error).removeprefix(f"{subject.setting}: "))
+    is_slower = not on_gpu and trial.environment["device"] != "cpu"
+    with (
+        announce_if_slow(describe_trial(subject.setting, "your process", on_gpu=on_gpu)),
+        _limit_forward_passes() if is_slower else nullcontext(),
+    ):
+        return TrialCalls().attempt(subject, TrialImage.decode(content), trial)
+
+
+def _limit_forward_passes() -> AbstractContextManager:
+    """Let every layer that this thread calls raise UsageError once the time is up."""
+    thread, deadline = threading.get_ident(), time.monotonic() + CPU_PATIENCE_S
+
+    def check(*_: Any) -> None:
+        if threading.get_ident() == thread and time.monotonic() > deadline:
+            raise UsageError(f"It takes more than {CPU_PATIENCE_S:g} s without a GPU.")
+
+    return nn.modules.module.register_module_forward_pre_hook(check)

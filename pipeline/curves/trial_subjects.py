@@ -51,15 +51,9 @@ from ..preflight.orientation import find_correction
 from ..studies.base.work import build_methods
 from ..studies.base.work.fingerprints import get_architecture_name, select_model_identity
 from ..studies.base.work.reference import TOLERANCES, compute_outputs
-from ..studies.base.work.trials import (
-    Subject,
-    TrialImage,
-    TrialResult,
-    sketch_values,
-)
+from ..studies.base.work.trials import Subject, TrialImage, sketch_values
 from .dry_run import run_for_setting
 from .evaluation import Evaluation
-from .explainer import restore_order
 
 OWN_NETWORKS = (
     "pixel_quorum.models.own_network.OwnNetwork",
@@ -154,28 +148,19 @@ class MethodSubject(Subject):
         """Even a declared version must show that the shuffled weights of sanity reach it."""
         return self.faces_sanity or not self.has_declared_version
 
-    def compute(self, image: TrialImage) -> TrialResult:
+    def compute(self, image: TrialImage) -> Tensor:
         """Return the heatmap, or else the importance of the players."""
         n_players = int(image.regions_HW.max()) + 1
         if count_usual_forwards(self.method, n_players) > MAX_PLUGIN_FORWARDS:
             raise UsageError(f"{self.setting}: A trial would take too long.")
 
         attribution = self._explain(image)
-        scores_N, heat_HW = (
-            compute_player_importance(attribution, n_players),
-            attribution.full_heat_HW,
-        )
-        values = sketch_values(scores_N if heat_HW is None else heat_HW)
+        heat_HW = attribution.full_heat_HW
+        values = compute_player_importance(attribution, n_players) if heat_HW is None else heat_HW
         # One more value sets a coarse heatmap apart from its trials in which cells were blocks.
         # Two more set a function apart from its trials in which it explained class 1 for class 0.
         is_signed = isinstance(self.method, FunctionMethod) and self.method.gets_signed_logit
-        return TrialResult(pad(values, (0, attribution.is_enlarged + 2 * is_signed)), scores_N)
-
-    def read_row(self, row: Mapping[str, Any]) -> Tensor | None:
-        """Return the importance of the players in the row of the first objective."""
-        if row["objective"] != self.method.objectives[0]:
-            return None
-        return compute_player_importance(restore_order(dict(row)).attribution, row["n_players"])
+        return pad(sketch_values(values), (0, attribution.is_enlarged + 2 * is_signed))
 
     def ignores_model(self, image: TrialImage, trial: Trial) -> bool:
         """Check whether a function with its own network gives the same for shuffled weights."""
@@ -184,7 +169,7 @@ class MethodSubject(Subject):
                 method = copy(self.method)  # It must not add observations of another model.
                 vars(method)["observations"] = set()
                 shuffled = replace(self, method=method, model=shuffle_model_weights(self.model, 0))
-                values = shuffled.run(image, trial.threads).values
+                values = shuffled.run(image, trial.threads)
                 return self.agrees(values, trial) or not trial.is_repeatable
         return False
 
@@ -280,7 +265,7 @@ class MetricSubject(Subject):
     role = "metric"
     metric: FunctionMetric
 
-    def compute(self, image: TrialImage) -> TrialResult:
+    def compute(self, image: TrialImage) -> Tensor:
         """Return the metric's value."""
         profiles = (
             torch.linspace(-1.3, 1.7, side).square().neg().exp() for side in image.regions_HW.shape
@@ -293,7 +278,7 @@ class MetricSubject(Subject):
             value, _ = yield from session.play(call, Zero())
             return value
 
-        return TrialResult(sketch_values(torch.tensor(_run(self, score()))))
+        return sketch_values(torch.tensor(_run(self, score())))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -309,17 +294,10 @@ class NetworkSubject(Subject):
         layers = self.model.unmerged_module.modules()
         return hash_source(self.origin, *dict.fromkeys(map(type, layers)))
 
-    def compute(self, image: TrialImage) -> TrialResult:
+    def compute(self, image: TrialImage) -> Tensor:
         """Return the logits of the image, and of a copy with every second player hidden."""
-        _, game = _run(self, _open_game(self.model, image, Zero()))
-        with torch.inference_mode():
-            logits_BK = _get_whole_pass(self.model)(self._build_pair(image))
-        return TrialResult(sketch_values(logits_BK), _with_unit(float(game.ends.value_C[1])))
-
-    def read_row(self, row: Mapping[str, Any]) -> Tensor | None:
-        """Return the log-odds of the whole image, with which a deletion curve starts."""
-        has_curve = row["objective"] == "deletion" and row["log_odds"]
-        return _with_unit(row["log_odds"][0]) if has_curve else None
+        with translate_errors(f"{self.setting}: Its trial failed"), torch.inference_mode():
+            return sketch_values(_get_whole_pass(self.model)(self._build_pair(image)))
 
     def _build_pair(self, image: TrialImage) -> Tensor:
         pair_BCHW = torch.stack([image.image_CHW, image.image_CHW * (image.regions_HW % 2)])
@@ -333,24 +311,18 @@ class AnswerSubject(NetworkSubject):
     It asks no question, so that all settings of `answer` and `target` share one trial.
     """
 
-    def compute(self, image: TrialImage) -> TrialResult:
+    def compute(self, image: TrialImage) -> Tensor:
         """Return a segmenter's maps, a function's log-odds, or else the network's stand-ins."""
         network, pair_BCHW = self.model.module, self._build_pair(image)
         with translate_errors(f"{self.setting}: Its trial failed"), torch.inference_mode():
             if isinstance(network, Segmenter):
                 logits_BKhw = network.compute_logit_maps(pair_BCHW).float()
-                return TrialResult(sketch_values(adaptive_avg_pool2d(logits_BKhw, TRIAL_MAP_SIDE)))
+                return sketch_values(adaptive_avg_pool2d(logits_BKhw, TRIAL_MAP_SIDE))
             try:
                 log_odds = network(pair_BCHW).diff()[:, 0].tolist()
             except Exception:  # A function need not accept a masking that the run does not use.
                 log_odds = network(pair_BCHW[:1]).diff()[:, 0].tolist()
-        return TrialResult(_with_unit(*log_odds), _with_unit(log_odds[0]))
-
-    def read_row(self, row: Mapping[str, Any]) -> Tensor | None:
-        """Return a function's log-odds of the whole image. Other rows depend on their question."""
-        if not (isinstance(self.model.module, Score) and row["log_odds"]):
-            return None
-        return _with_unit(row["log_odds"][0 if row["objective"] == "deletion" else -1])
+        return torch.tensor([*log_odds, 1.0])  # Log-odds near 0 would have a huge relative error.
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -360,11 +332,11 @@ class GradientSubject(Subject):
     role = "network"
     tolerance = TOLERANCES[23][1]
 
-    def compute(self, image: TrialImage) -> TrialResult:
+    def compute(self, image: TrialImage) -> Tensor:
         """Return the gradient of the input, which is 0 if the network passes none back."""
         image_1CHW = image.image_CHW[None].to(self.model.device, self.model.dtype)
         gradients = compute_outputs(_get_whole_pass(self.model), image_1CHW).gradients_BCHW
-        return TrialResult(sketch_values(torch.zeros(1) if gradients is None else gradients))
+        return sketch_values(torch.zeros(1) if gradients is None else gradients)
 
 
 def _get_whole_pass(model: Model) -> Callable[[Tensor], Tensor]:
@@ -387,8 +359,3 @@ def _open_game(
 
 def _run[Result](subject: Subject, coroutine: EngineCoroutine[Result]) -> Result:
     return run_for_setting(subject.setting, Engine(subject.model, counts_flops=False), coroutine)
-
-
-def _with_unit(*log_odds: float) -> Tensor:
-    """Append 1, so that the relative error of log-odds near 0 does not explode."""
-    return torch.tensor([*log_odds, 1.0])

@@ -33,7 +33,13 @@ from .outputs import (
 )
 from .settings import OutputKind
 from .tasks.segmenters import Segmenter, extract_logit_maps, is_segmentation_output
-from .tracing import OperationTracer, has_frozen_layer, has_gradient, iter_all_operations
+from .tracing import (
+    OperationTracer,
+    has_frozen_layer,
+    has_gradient,
+    iter_all_operations,
+    stops_only_factors,
+)
 
 N_RANDOMNESS_CHECKS = 32
 """The number of repeated runs of a network that draws random numbers. They may rarely matter."""
@@ -165,6 +171,7 @@ class _NetworkTrial:
             needs_gradients=self._needs_gradients,
             gradient_stops=stops,
             has_frozen_branch=is_frozen and has_gradient(self.first_output),
+            has_backward_rules=is_frozen and stops_only_factors(self.first_output),
         )
         needs_wrapper = not self._has_usable_output or steps or is_frozen or input_dtype
         direct = wrap() if needs_wrapper or self._needs_gradients else self._network

@@ -32,6 +32,8 @@ class LogitsOf(nn.Module):
         needs_gradients: Whether the forward pass fails without them, as when it hooks a tensor.
         gradient_stops: The uses of `no_grad` and `detach` that a pass with gradients ignores.
         has_frozen_branch: Whether the network's own gradient passes some layers, but not others.
+        has_backward_rules: Whether it misses only factors, as the rules of LRP for attention do.
+            A user's function may rely on them, so its copy of the network keeps the stops.
 
     Attributes:
         softmax_width: The number of classes if the input of the network's final softmax replaces
@@ -55,6 +57,7 @@ class LogitsOf(nn.Module):
         needs_gradients: bool = False,
         gradient_stops: GradientStops = frozenset(),
         has_frozen_branch: bool = False,
+        has_backward_rules: bool = False,
     ):
         super().__init__()
         self.network = network
@@ -66,6 +69,7 @@ class LogitsOf(nn.Module):
         self.needs_gradients = needs_gradients
         self.gradient_stops = gradient_stops
         self.has_frozen_branch = has_frozen_branch
+        self.has_backward_rules = has_backward_rules
         self.training = getattr(network, "training", False)
 
     def forward(self, x_BCHW: Tensor) -> Tensor:

@@ -130,7 +130,19 @@ def has_frozen_layer(tensor: Tensor) -> bool:
 
     A straight-through estimator also stops a gradient, but leads it through all layers.
     """
-    reached = iter_last_operations(tensor, lambda operation: not operation.passes_gradient)
-    passed = {id(operation) for operation in reached if operation.passes_gradient}
+    passed = set(map(id, _iter_passed_operations(tensor)))
     operations = iter_all_operations(tensor)
     return any(LAYER_NAME_PATTERN.search(x.name) and id(x) not in passed for x in operations)
+
+
+def stops_only_factors(tensor: Tensor) -> bool:
+    """Check whether a traced tensor's gradient misses only factors, such as attention weights."""
+    return has_gradient(tensor) and all(
+        operation.is_layer or all(x.passes_gradient for x in operation.inputs)
+        for operation in _iter_passed_operations(tensor)
+    )
+
+
+def _iter_passed_operations(tensor: Tensor) -> Iterator[Operation]:
+    reached = iter_last_operations(tensor, lambda operation: not operation.passes_gradient)
+    return (operation for operation in reached if operation.passes_gradient)

@@ -28,8 +28,6 @@ from ..studies.base.work.trials import Subject, TrialImage
 from .baseline_settings import list_baseline_evaluations
 from .baselines import Baseline
 
-OTHER_RANDOM_NUMBERS = "This device draws other random numbers than that of the baseline's trial."
-
 
 def check_baseline_code(baseline: Baseline, check_settings: Settings) -> list[str]:
     """Repeat the baseline's trials with its own checkpoint, on the device of a check's evaluation.
@@ -96,18 +94,15 @@ def _repeat_trials(
 def _repeat_trial(examiner: Examiner, position: int, trial: Trial, image: bytes) -> Repetition:
     """Call the code. It needs neither the baseline's directory nor its data set."""
     subject = next(islice(build_subjects(examiner.settings, examiner.model), position, None))
-    try:
-        return examiner.calls.repeat(subject, TrialImage.decode(image), trial)
-    except UsageError as error:
-        return Repetition(obstacle=str(error).removeprefix(f"{subject.setting}: "))
+    return examiner.calls.attempt(subject, TrialImage.decode(image), trial)
 
 
 def _judge(setting: str, repetition: Repetition) -> str:
     """Return a note unless the trial was reproduced, or raise UsageError."""
-    if repetition.obstacle or repetition.is_incomparable:
+    if repetition.obstacle:
         return (
             f"{setting}: It is unknown whether this code still gives the baseline's results. "
-            f"{repetition.obstacle or OTHER_RANDOM_NUMBERS}"
+            f"{repetition.obstacle}"
         )
     if not repetition.error:
         return ""

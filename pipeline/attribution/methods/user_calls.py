@@ -163,7 +163,7 @@ def describe_single_logit(model: Model) -> dict[str, Any]:
 def _complete_gradients(model: Model, network: nn.Module) -> AbstractContextManager:
     """Let a copy of the network give whole gradients, or none, as the model itself does."""
     adapters = (part for part in model.unmerged_module.modules() if isinstance(part, LogitsOf))
-    for adapter in adapters:
+    for adapter in (adapter for adapter in adapters if not adapter.has_backward_rules):
         if adapter.gradient_stops:
             return record_frozen_layers(network, adapter.gradient_stops)
         if adapter.has_frozen_branch:

@@ -25,13 +25,13 @@ class CodeTrial(NamedTuple):
     """The revision of what the user's code has returned today, and the setting that names it.
 
     Attributes:
-        reason: Why rows of another revision are replaced, if the result need not be the cause.
+        reason: Why rows of another revision are replaced.
     """
 
     revision: str
     setting: str
     is_network: bool
-    reason: str = ""
+    reason: str = "has changed"
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -14,7 +14,6 @@ from ..request import Request
 from ..settings import RunOptions
 from ..user_code.examination_sites import Sites
 from ..user_code.examiner import Examiner
-from ..user_code.trials import TriedCode
 from ..user_code.versions import UserCode
 from . import steps
 from .staleness import compare_with_samples
@@ -36,8 +35,10 @@ class Inspector:
     def answer(self, question: steps.Step, request: Request, evidence: steps.Evidence) -> None:
         """Add the answer to a question to the evidence."""
         match question:
-            case steps.AskTrials():
-                evidence.is_reproduced[question.fingerprint] = self._reproduces_rows(question)
+            case steps.AskTrials(key, method, fingerprint):
+                compare = partial(Examiner.reproduces_image, key=key, fingerprint=fingerprint)
+                is_reproduced = self.sites.functions.ask(compare, f"methods.{method}")
+                evidence.is_reproduced[fingerprint] = is_reproduced
             case steps.AskSamples(groups):
                 indexes = [index for index, _ in request.images]
                 evidence.comparison = compare_with_samples(self.run, self.work, indexes, groups)
@@ -50,34 +51,6 @@ class Inspector:
                 )
             case _:
                 raise TypeError(f"{type(question).__name__} is not a question.")
-
-    def _reproduces_rows(self, question: steps.AskTrials) -> bool:
-        """Check whether the user's code gives some stored rows again."""
-        method, fingerprint = question.method, question.fingerprint
-        n_confirmed_methods = 0
-        network_verdicts: list[bool | None] = []
-        for code in self.code.tried:
-            if code.subject.key in question.keys:
-                verdict = self._compare_with_rows(code, fingerprint)
-                if verdict is False:
-                    return False
-                n_confirmed_methods += bool(verdict) and code.subject.role == "method"
-                if code.subject.role == "network":
-                    network_verdicts.append(verdict)
-        is_network_confirmed = any(network_verdicts) or not network_verdicts
-        return (
-            is_network_confirmed and question.n_plugins <= n_confirmed_methods
-        ) or self.sites.functions.ask(
-            partial(Examiner.reproduces_image, key=question.key, fingerprint=fingerprint),
-            f"methods.{method}",
-        )
-
-    def _compare_with_rows(self, code: TriedCode, fingerprint: str) -> bool | None:
-        subject, trial, place = code
-        compare = partial(
-            Examiner.reproduces_rows, place=place, trial=trial, fingerprint=fingerprint
-        )
-        return self.sites.choose(subject.role).ask(compare, subject.setting)
 
     def _rebuild_fingerprints(
         self, source: StoredSettings, shares_orders: bool

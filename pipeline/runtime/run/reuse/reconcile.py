@@ -54,8 +54,7 @@ def shelve_other_versions(request: Request, stored: StoredState, _: Evidence) ->
             lines = [_describe_edit(request, stored, *edit) for edit in edited.items()]
         elif changed := [request.trials[key] for key in old.list_changed_results(revisions)]:
             cause = next((trial for trial in changed if trial.is_network), changed[0])
-            reason = cause.reason or "has changed: it gives another result for the same image"
-            lines = [f"{cause.setting} {reason}, so its rows are replaced."]
+            lines = [f"{cause.setting} {cause.reason}, so its rows are replaced."]
         else:
             continue
         yield from _withdraw_lent_orders(stored, old)
@@ -92,13 +91,13 @@ def verify_untried_rows(
     """Compare the code with the usable rows and orders that were stored without a trial of it."""
     for result, new in _iter_usable_rows(request, stored):
         old = stored.versions.get(new.fingerprint)
-        keys = new.results.keys() - (old.results if old else {})
-        n_plugins = 0 if old else sum(bool(request.code[name].files) for name in new.code)
+        lacks_trial = bool(new.results.keys() - (old.results if old else {}))
+        has_new_plugin = not old and any(request.code[name].files for name in new.code)
         # Scoring the orders of another run does not run their method.
-        is_trusted = request.borrows_orders or not (keys or n_plugins)
+        is_trusted = request.borrows_orders or not (lacks_trial or has_new_plugin)
         is_valid = is_trusted or evidence.is_reproduced.get(new.fingerprint)
         if is_valid is None:
-            yield steps.AskTrials(result.key, result.method, new.fingerprint, keys, n_plugins)
+            yield steps.AskTrials(result.key, result.method, new.fingerprint)
         elif not is_valid:
             text = (
                 f"{result.method}: No trial confirms the stored rows, so they are computed again."

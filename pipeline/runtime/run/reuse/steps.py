@@ -91,17 +91,11 @@ class Refuse(Step):
 
 @dataclass(frozen=True)
 class AskTrials(Step):
-    """Ask whether the code of a requested result reproduces the rows of a fingerprint.
-
-    `keys` names the trials to compare. If they cover fewer than `n_plugins` plugins, one image is
-    computed again.
-    """
+    """Ask whether the code of a requested result reproduces an image's rows of a fingerprint."""
 
     key: str
     method: str
     fingerprint: str
-    keys: Collection[str]
-    n_plugins: int
 
 
 @dataclass(frozen=True)

@@ -1,6 +1,5 @@
 """Put a question to an `Examiner`, in this process or at another site, such as a worker."""
 
-import logging
 from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass
@@ -15,7 +14,7 @@ class Site(Protocol):
     """A process with an `Examiner`."""
 
     def ask[Reply](self, question: Callable[[Examiner], Reply], topic: str) -> Reply:
-        """Return the reply, and print any warnings. `topic` names the code that is tried."""
+        """Return the reply. `topic` names the code that is tried."""
         ...
 
 
@@ -48,17 +47,9 @@ class LocalSite:
             announce_if_slow(describe_trial(topic, "this process", on_gpu=on_gpu)),
             nullcontext() if self.computes_rows else skip_breakpoints(),
         ):
-            reply = question(self.examiner)
-        for text in self.examiner.calls.take_warnings():
-            warn_once(text)
-        return reply
+            return question(self.examiner)
 
 
 def describe_trial(topic: str, process: str, *, on_gpu: bool) -> str:
     """Return the line that explains a long wait."""
     return f"Trying {topic} on one image, on the {'GPU' if on_gpu else 'CPU'} of {process} ..."
-
-
-def warn_once(text: str) -> None:
-    """Print a warning, unless another run of this command has printed it."""
-    logging.getLogger(__name__).warning("%s", text)

@@ -6,7 +6,7 @@ one of its methods with plain arguments. `examination_sites` has the driver's si
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from itertools import islice
 
 import numpy as np
@@ -59,7 +59,8 @@ class Examiner:
         Raises:
             UsageError: If a function fails on every tried image, or would falsify a result.
         """
-        subject = self._find_subject(place)
+        # A plugin's key can differ between hosts, but its position cannot.
+        subject = next(islice(self.work.iter_trial_subjects(self.settings), place, None))
         image = stored and self._load_image(stored)
         if not (stored and image and (trial := self.calls.renew(subject, image, stored, earlier))):
             if not (tried := self.calls.try_new_images(subject, self.work)):
@@ -71,47 +72,27 @@ class Examiner:
                 trial = subject.check_results(image, trial)
         return trial, image.content
 
-    def check_stored_trials(self, checked: set[str]) -> None:
+    def check_stored_trials(self, checked: set[str]) -> list[str]:
         """Repeat the run's trials, except those whose keys are in `checked`, which is updated.
 
-        A difference raises UsageError. If another device may have caused it, it is a warning.
+        A difference raises UsageError. If another device may have caused it, a warning is returned.
         """
-        trials = None
+        trials, warnings = None, []
         for subject in self.work.iter_trial_subjects(self.settings):
             if subject.key in checked or subject.has_declared_version:
                 continue
             trials = read_trials(self._run) if trials is None else trials
             trial = trials.get(subject.key)
             if trial and trial.is_repeatable and (image := self._load_image(trial)):
-                self._report_repetition(subject, self.calls.repeat(subject, image, trial))
+                warnings += _judge_repetition(subject, self.calls.repeat(subject, image, trial))
             checked.add(subject.key)
-
-    def reproduces_rows(self, place: int, trial: Trial, fingerprint: str) -> bool | None:
-        """Compare code with a row that was stored without a trial.
-
-        The result is None if no row can tell.
-        """
-        subject, work = self._find_subject(place), self.work
-        if (work.answer is not None and subject.role != "network") or not trial.is_repeatable:
-            return None
-        for ref, rows in self._iter_stored_images(work, fingerprint):
-            expected = next((x for x in map(subject.read_row, rows) if x is not None), None)
-            if expected is None:
-                return None
-            with suppress(ValueError, UsageError):
-                image = replace(work.read_trial_image(ref, subject), target=rows[0]["target"])
-                actual = self.calls.call(subject, image, trial.threads).row_values
-                error = subject.measure_difference(
-                    image, trial.threads, actual, expected, is_row=True
-                )
-                return not error
-        return None
+        return warnings
 
     def reproduces_image(self, key: str, fingerprint: str) -> bool:
         """Check whether one image gives its stored rows again.
 
-        This is the trial of plugins that are not tried on their own, such as maskings and searches.
-        It also checks a network against rows that hold none of its outputs for the whole image.
+        This checks rows that were stored without a trial, and plugins that are not tried on their
+        own, such as maskings and searches.
         """
         work = self.work
         requested = [row_id for row_id in work.expected_rows if row_id[0] == key]
@@ -123,7 +104,7 @@ class Examiner:
             except ValueError:  # If no image can be checked, the rows are computed again.
                 continue
             by_variant = {row[variant]: row for row in rows}
-            return all(_rows_agree(row, by_variant.get(row[variant], {})) for row in stored)
+            return all(_rows_agree(row, by_variant.get(row[variant], rows[0])) for row in stored)
         return False
 
     def list_harmful_patches(self) -> list[str]:
@@ -139,32 +120,9 @@ class Examiner:
     def _run(self) -> RunDir:
         return RunDir(str(self.settings["out"]), self.work.kind)
 
-    def _find_subject(self, place: int) -> Subject:
-        """Return the subject at a position. A plugin's key can differ between hosts."""
-        return next(islice(self.work.iter_trial_subjects(self.settings), place, None))
-
     def _load_image(self, trial: Trial) -> TrialImage | None:
         content = read_trial_image(self._run, trial.image)
         return TrialImage.decode(content) if content else None
-
-    def _report_repetition(self, subject: Subject, repetition: Repetition) -> None:
-        if repetition.obstacle:
-            text = f"{subject.setting}: This worker cannot repeat its trial. {repetition.obstacle}"
-            self.calls.warnings.append(text)
-        if not repetition.error:
-            return
-        is_network = subject.role == "network"
-        place = "between the driver and a worker" if is_network else "between two workers"
-        text = repetition.describe(subject.setting, place)
-        if is_network and (patches := list_library_patches(subject.model.unmerged_module)):
-            raise UsageError(
-                f"{text} A patch of {', '.join(patches)} may change the network for all methods. "
-                "Apply it inside the function that needs it."
-            )
-        advice = "Give all hosts the same files and libraries, and seed your own random generators."
-        if repetition.is_certain:
-            raise UsageError(f"{text} {advice}")
-        self.calls.warnings.append(f"{text} {advice}")
 
     def _iter_stored_images(
         self, work: Work, fingerprint: str
@@ -182,13 +140,35 @@ class Examiner:
                     yield ref, rows
 
 
+def _judge_repetition(subject: Subject, repetition: Repetition) -> list[str]:
+    """Raise UsageError if a worker runs other code, or return a warning if it may do so."""
+    if not repetition.error:
+        return []
+    is_network = subject.role == "network"
+    place = "between the driver and a worker" if is_network else "between two workers"
+    text = repetition.describe(subject.setting, place)
+    if is_network and (patches := list_library_patches(subject.model.unmerged_module)):
+        raise UsageError(
+            f"{text} A patch of {', '.join(patches)} may change the network for all methods. "
+            "Apply it inside the function that needs it."
+        )
+    text += " Give all hosts the same files and libraries, and seed your own random generators."
+    if repetition.is_certain:
+        raise UsageError(text)
+    return [text]
+
+
 def _rows_agree(stored: Row, computed: Row) -> bool:
-    """Compare two rows. Of a row with another metric, only the explanation counts."""
+    """Compare two rows. With another metric, only the explanation and the model's output count."""
     columns = ["order" if stored.get("scores") is None else "scores"]
     if stored["fingerprint"] == computed.get("fingerprint"):
         columns += ["probability", "value", "phi"]
-    for column in (column for column in columns if stored.get(column) is not None):
-        old, new = np.asarray(stored[column], float), np.asarray(computed.get(column), float)
+    pairs = [(stored[x], computed.get(x)) for x in columns if stored.get(x) is not None]
+    rows = (stored, computed)
+    if all(row.get("objective") == "deletion" and row.get("log_odds") is not None for row in rows):
+        pairs.append(tuple([row["log_odds"][0], 1] for row in rows))  # It is the whole image's.
+    for pair in pairs:
+        old, new = (np.asarray(values, float) for values in pair)
         tolerance = ROW_TOLERANCE * np.abs(old[np.isfinite(old)]).max(initial=0)
         if old.shape != new.shape or not np.allclose(old, new, 0, tolerance, equal_nan=True):
             return False

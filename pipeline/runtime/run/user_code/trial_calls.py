@@ -1,30 +1,26 @@
 """Make and repeat trials in this process, on the device of the subject's model."""
 
 import math
-import uuid
 from collections.abc import Iterator, Sequence
-from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 import torch
+from torch import Tensor
 
 from ....core.components import compute_fingerprint
 from ....core.components.user_code.debugging import notice_error
 from ....core.storage.trials import MAX_MACHINE_ERROR, Trial
-from ....core.system.command_caches import cache_for_command
-from ....core.system.patience import give_up_after
 from ....data import SampleRef
 from ....errors import UsageError
 from ....studies.base.work import Work
-from ....studies.base.work.trials import Subject, TrialImage, TrialResult
+from ....studies.base.work.trials import Subject, TrialImage
 
 MAX_TRIED_IMAGES = 8
 """An exception fails only its image, so code is refused only if it fails on all of these."""
 MAX_THREADS = 8
 """Each worker repeats a trial with the same number of threads, even if it has a single core."""
-CPU_PATIENCE_S = 5.0
-"""The longest time that a CPU spends on the trial of a GPU."""
+OTHER_RANDOM_NUMBERS = "This device draws other random numbers than that of the trial."
 
 
 class Repetition(NamedTuple):
@@ -34,14 +30,12 @@ class Repetition(NamedTuple):
         error: The relative difference, or 0 if rounding may explain it.
         is_certain: Whether the environment cannot be the cause, because it is that of the trial or
             because the error is too large.
-        obstacle: A sentence on why a call on another device gave no result.
-        is_incomparable: Whether the result depends on random numbers that differ between devices.
+        obstacle: A sentence on why the call says nothing about the code.
     """
 
     error: float = 0.0
     is_certain: bool = False
     obstacle: str = ""
-    is_incomparable: bool = False
 
     def describe(self, setting: str, place: str) -> str:
         """Return a sentence on the `error`, in which `place` says where the other result arose."""
@@ -51,40 +45,33 @@ class Repetition(NamedTuple):
 
 @dataclass
 class TrialCalls:
-    """Calls the user's code, and remembers each result for the rest of a command.
+    """Calls the user's code, and remembers each result for the rest of a command."""
 
-    Attributes:
-        warnings: What the user has not been told yet.
-    """
-
-    warnings: list[str] = field(default_factory=list)
-    _results: dict[tuple[str, str, int], TrialResult] = field(default_factory=dict)
-
-    def call(self, subject: Subject, image: TrialImage, threads: int) -> TrialResult:
-        """Return the result for an image, or raise UsageError."""
-        if (key := (subject.key, image.name, threads)) not in self._results:
-            self._results[key] = subject.run(image, threads)
-        return self._results[key]
+    _results: dict[tuple[str, str, int], Tensor] = field(default_factory=dict)
 
     def repeat(self, subject: Subject, image: TrialImage, trial: Trial) -> Repetition:
-        """Compare the code with a trial. On the trial's kind of device, its errors are raised."""
-        device, trial_device = subject.model.device.type, trial.environment["device"]
-        is_slower = device == "cpu" != trial_device and subject.role != "network"
+        """Compare the code with a repeatable trial. The code's errors are raised as UsageError."""
+        values, environment = self._call(subject, image, trial.threads), subject.environment
+        error = subject.measure_difference(image, values, trial)
+        draws_alike = environment["processor"] == trial.environment["processor"]
+        if error and not draws_alike and subject.depends_on_seed(image, trial.threads, values):
+            return Repetition(obstacle=OTHER_RANDOM_NUMBERS)
+        return Repetition(error, environment == trial.environment or error > MAX_MACHINE_ERROR)
+
+    def attempt(self, subject: Subject, image: TrialImage, trial: Trial) -> Repetition:
+        """Repeat a trial in a process that need not be able to run the code."""
         try:
-            with give_up_after(CPU_PATIENCE_S) if is_slower else nullcontext():
-                return self._compare(subject, image, trial)
-        except TimeoutError:
-            return Repetition(obstacle=f"It takes more than {CPU_PATIENCE_S:g} s without a GPU.")
+            return self.repeat(subject, image, trial)
         except UsageError as error:
-            if not is_slower:
-                raise
-            cause = str(error).removeprefix(f"{subject.setting}: ")
-            return Repetition(obstacle=f"It fails without a GPU. {cause}")
+            return Repetition(obstacle=str(error).removeprefix(f"{subject.setting}: "))
 
     def renew(
         self, subject: Subject, image: TrialImage, stored: Trial, earlier: Sequence[Trial]
     ) -> Trial | None:
-        """Return the stored trial, an earlier one or their successor, or None to start anew."""
+        """Return the stored trial, an earlier one or their successor, or None to start anew.
+
+        A revision is kept only if a call here confirms it.
+        """
         environment = subject.environment
         of_source = [x for x in (stored, *earlier) if x.source == subject.source]
         if not stored.source:  # An earlier release has not recorded it.
@@ -98,43 +85,24 @@ class TrialCalls:
             trial
             for trial in of_source
             if (trial.environment, trial.image) == (environment, stored.image)
+            and trial.is_repeatable
         ]
         reference = next((x for x in of_here if x.revision == stored.revision), stored)
         try:
-            repetition = self.repeat(subject, image, reference)
+            trial = self._make_trial(subject, image, reference.threads)
+            repetition = self.repeat(subject, image, reference) if reference.is_repeatable else None
         except UsageError as error:
             notice_error(error)
             return None
-        if repetition.obstacle:
-            self.warnings.append(
-                f"{subject.setting}: Its trial cannot be repeated here, so only edits of its "
-                f"source are noticed. {repetition.obstacle}"
-            )
-            return stored
-        trial = self._make_trial(subject, image, reference.threads)
         values = torch.tensor(trial.values)
-        if len(trial.values) != len(reference.values):  # Neither chance nor rounding explains it.
-            return self._examine(subject, image, trial)
-        if not reference.is_repeatable:  # Its cause may have been mended outside the source.
-            trial = self._examine(subject, image, trial)
-            return replace(trial, revision=stored.revision) if trial.is_repeatable else stored
-        if repetition.is_incomparable:
-            print(
-                f"{subject.setting}: This device draws other random numbers than that of the "
-                "stored rows, so only edits of its source since then are noticed.",
-                flush=True,
-            )
-        if subject.agrees(values, reference):
+        if repetition and subject.agrees(values, reference):
             moved = replace(reference, values=trial.values, environment=environment)
             return reference if repetition.is_certain else moved
-        if repetition.error:
-            # A GPU does not repeat the last digits, so an undone edit would get a new revision.
-            for undone in (old for old in of_here if subject.agrees(values, old)):
-                return undone
-        trial = self._examine(subject, image, trial)
-        if repetition.error and trial.is_repeatable:
-            return trial
-        return replace(trial, revision=stored.revision)
+        if repetition and not (repetition.error or repetition.obstacle):  # It is only rounding.
+            return replace(self._examine(subject, image, trial), revision=stored.revision)
+        # A GPU does not repeat the last digits, so an undone edit would get a new revision.
+        undone = next((old for old in of_here if subject.agrees(values, old)), None)
+        return undone or self._examine(subject, image, trial)
 
     def try_new_images(self, subject: Subject, work: Work) -> tuple[Trial, TrialImage] | None:
         """Return a trial on the first image that works. If none does, a function is refused."""
@@ -166,24 +134,13 @@ class TrialCalls:
             raise errors[0]
         return None
 
-    def take_warnings(self) -> list[str]:
-        """Remove and return the warnings."""
-        warnings, self.warnings = self.warnings, []
-        return warnings
-
-    def _compare(self, subject: Subject, image: TrialImage, trial: Trial) -> Repetition:
-        values, environment = self.call(subject, image, trial.threads).values, subject.environment
-        is_certain = environment == trial.environment
-        if subject.agrees(values, trial) or not trial.is_repeatable:
-            return Repetition(is_certain=is_certain)
-        error = subject.measure_difference(image, trial.threads, values, torch.tensor(trial.values))
-        draws_alike = environment["processor"] == trial.environment["processor"]
-        if error and not draws_alike and subject.depends_on_seed(image, trial.threads, values):
-            return Repetition(is_incomparable=True)
-        return Repetition(error, is_certain or error > MAX_MACHINE_ERROR)
+    def _call(self, subject: Subject, image: TrialImage, threads: int) -> Tensor:
+        if (key := (subject.key, image.name, threads)) not in self._results:
+            self._results[key] = subject.run(image, threads)
+        return self._results[key]
 
     def _make_trial(self, subject: Subject, image: TrialImage, threads: int) -> Trial:
-        values = self.call(subject, image, threads).values.tolist()
+        values = self._call(subject, image, threads).tolist()
         return Trial(
             revision=compute_fingerprint([image.name, values, subject.source]),
             source=subject.source,
@@ -196,15 +153,15 @@ class TrialCalls:
     def _examine(self, subject: Subject, image: TrialImage, trial: Trial) -> Trial:
         """Find out whether a new result repeats, and whether it depends on the model."""
         if subject.role != "network":  # A random network is refused when it is loaded.
-            second = subject.run(image, trial.threads).values
+            second = subject.run(image, trial.threads)
             trial = replace(trial, is_repeatable=subject.agrees(second, trial))
         return replace(trial, ignores_model=subject.ignores_model(image, trial))
 
 
 def make_failed_trial(subject: Subject) -> Trial:
-    """Return a trial that matches no other, so that no row of an unchecked network is reused."""
+    """Return a trial that cannot be repeated, so that no row of an unchecked network is reused."""
     return Trial(
-        revision=_draw_revision(subject.key),
+        revision="",
         image="",
         values=[],
         environment=subject.environment,
@@ -212,11 +169,6 @@ def make_failed_trial(subject: Subject) -> Trial:
         is_repeatable=False,
         source=subject.source,
     )
-
-
-@cache_for_command  # The cells of a sweep must not replace each other's rows.
-def _draw_revision(key: str) -> str:
-    return uuid.uuid4().hex[:16]
 
 
 def _iter_candidates(work: Work) -> Iterator[SampleRef]:

@@ -1,30 +1,35 @@
 """Have the user's code tried before a run, and keep the trials in the run directory."""
 
+import logging
+import uuid
+from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
 from ....core.components.options import Settings
 from ....core.storage import RunDir
 from ....core.storage.trials import Trial, read_earlier_trials, read_trials, save_trials
+from ....core.system.command_caches import cache_for_command
 from ....studies.base.work import Work
 from ....studies.base.work.trials import Subject
 from .caller_trials import ask_caller_to_repeat
-from .examination_sites import Sites, warn_once
+from .examination_sites import Sites
 from .examiner import Examiner
 
-UNREPEATABLE_WARNING = (
-    "It gives another result in each call, so its rows cannot be reproduced, and only edits of its "
-    "source are noticed. Draw from the global random generators, which are seeded for each image, "
-    "and keep no state between calls."
+logger = logging.getLogger(__name__)
+
+UNREPEATABLE_NOTE = (
+    "%s gives another result in each call, so it cannot be checked for changes, and every command "
+    "computes its rows again. Draw from the global random generators, which are seeded for each "
+    "image, and keep no state between calls. Otherwise give it a code_version."
 )
 
 
 class TriedCode(NamedTuple):
-    """A subject with the trial that this command has made or reproduced, and its position."""
+    """A subject with the trial that this command has made or reproduced."""
 
     subject: Subject
     trial: Trial
-    place: int
 
 
 class Trials:
@@ -44,14 +49,12 @@ class Trials:
         """
         known, tried = set(self._trials), []
         for place, subject in enumerate(work.iter_trial_subjects(settings)):
-            if subject.needs_trial and (trial := self._try(place, subject, sites)):
-                if trial.values and not trial.is_repeatable:
-                    warn_once(f"{subject.setting}: {UNREPEATABLE_WARNING}")
-                if not subject.has_declared_version:
-                    tried.append(TriedCode(subject, trial, place))
+            trial = self._try(place, subject, sites) if subject.needs_trial else None
+            if trial and not subject.has_declared_version:
+                tried.append(TriedCode(subject, trial))
         if from_caller := {
             subject.key: trial
-            for subject, trial, _ in tried
+            for subject, trial in tried
             if subject.is_from_caller and trial.is_repeatable and subject.key not in known
         }:
             ask_caller_to_repeat(settings, from_caller, self._images)
@@ -86,5 +89,15 @@ class Trials:
                 trial, image = reply or (None, b"")
                 if trial and image:
                     self._images[trial.image] = image
+                if trial and not (trial.is_repeatable or subject.has_declared_version):
+                    trial = replace(trial, revision=_draw_revision(subject.key))
+                    if trial.values:
+                        logger.info(UNREPEATABLE_NOTE, subject.setting)
             self._trials[subject.key], self._predecessors[subject.key] = trial, stored
         return self._trials[subject.key]
+
+
+@cache_for_command  # The cells of a sweep must not replace each other's rows.
+def _draw_revision(key: str) -> str:
+    """Return a revision that no stored row has, for code that cannot be checked."""
+    return uuid.uuid4().hex[:16]

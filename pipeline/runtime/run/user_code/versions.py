@@ -47,7 +47,7 @@ class UserCode:
         components = read_options(_Components, settings)
         self._code = find_code_versions(vars(components), plugins) if components.methods else {}
         self._trials: Trials | None = None
-        self.tried: list[TriedCode] = []
+        self._tried: list[TriedCode] = []
         self._has_undeclared_function = any(
             node["code_version"] is None for _, node in iter_function_settings(settings)
         )
@@ -63,11 +63,11 @@ class UserCode:
     def run_trials(self, trials: Trials, settings: Settings, work: Work, sites: Sites) -> None:
         """Find out what the code returns today, or raise UsageError. This needs no lock."""
         self._trials = trials
-        self.tried = trials.try_work(settings, work, sites)
+        self._tried = trials.try_work(settings, work, sites)
 
     def add_versions(self, request: Request, work: Work) -> Request:
         """Give each result its version, and store the functions and trials for the workers."""
-        if not self._trials or not (self._code or self.tried):
+        if not self._trials or not (self._code or self._tried):
             return request
         settings = request.settings
         with translate_write_errors(self._run.out):
@@ -90,7 +90,7 @@ class UserCode:
             subject.key: CodeTrial(
                 trial.revision, subject.setting, subject.role == "network", _explain_revision(trial)
             )
-            for subject, trial, _ in self.tried
+            for subject, trial in self._tried
         }
         return replace(request, results=tuple(results), code=self._code, trials=trials)
 
@@ -101,11 +101,11 @@ class UserCode:
 
     def _describe(self, result: Result, settings: Settings, lineage: str) -> RowVersion:
         own = read_options(_Components, result.select_settings(settings))
-        of_metric = (x for x in self.tried if x.subject.setting == f"metrics.{result.metric}")
+        of_metric = (x for x in self._tried if x.subject.setting == f"metrics.{result.metric}")
         method = own.methods.get(result.method)
         of_order = (
             code
-            for code in self.tried
+            for code in self._tried
             if code.subject.role == "network" or code.subject.setting == f"methods.{result.method}"
         )
         return RowVersion(
@@ -123,15 +123,18 @@ class UserCode:
 
 
 def _explain_revision(trial: Trial) -> str:
+    """Say why rows of another revision are replaced."""
     if not trial.values:
         return "cannot be checked for edits, because its trial fails on all tried images"
-    return (
-        "has changed: its source or its result for the same image differs" if trial.source else ""
-    )
+    if not trial.is_repeatable:
+        return "cannot be checked for changes, and has no code_version"
+    if trial.source:
+        return "has changed: its source or its result for the same image differs"
+    return "has changed: it gives another result for the same image"
 
 
 def _list_revisions(tried: Iterable[TriedCode]) -> dict[str, str]:
-    return {subject.key: trial.revision for subject, trial, _ in tried}
+    return {subject.key: trial.revision for subject, trial in tried}
 
 
 def _check_source_version(source: RunDir, version: RowVersion) -> None:

@@ -78,13 +78,12 @@ class Worker:
 
     async def examine(
         self, study: str, settings: Settings, question: Callable[[Examiner], Any]
-    ) -> tuple[Any, list[str]]:
-        """Run the user's code for the driver, and return the reply with any warnings."""
+    ) -> Any:
+        """Run the user's code for the driver, and return the reply."""
         give_sigterm_to_children()
         admit_stored_functions(settings, Storage(read_options(RunOptions, settings).out))
         self._output.is_enabled = True
-        reply = await asyncio.to_thread(self.core.examine, study, settings, question)
-        return reply, self.core.calls.take_warnings()
+        return await asyncio.to_thread(self.core.examine, study, settings, question)
 
     async def try_mixed_precision(self, study: str, settings: Settings) -> PrecisionTrial | None:
         """Time some images of the next run in fp32 and in mixed precision."""
@@ -126,7 +125,7 @@ class Worker:
         if not self._output.is_enabled:
             clear_command_caches()  # The hidden output of the trials must not count as printed.
         self._output.is_enabled = bool(options.plugins) or any(iter_function_settings(settings))
-        for warning in self.core.calls.take_warnings():
+        for warning in self.core.trial_warnings:
             print(f"warning: {warning}", flush=True)
         # glibc keeps the previous run's memory in the arenas of threads that have ended.
         gc.collect()

@@ -64,6 +64,7 @@ class WorkerCore:
         self.engine = Engine(self.model, tokens_per_batch=options.engine.tokens_per_batch)
         self.is_running = False
         self.calls = TrialCalls()
+        self.trial_warnings: list[str] = []
         self._examiner: Examiner | None = None
         self._engine_thread = EngineThread(on_fatal_error) if on_fatal_error else None
         self._has_memory_limit = False
@@ -99,7 +100,7 @@ class WorkerCore:
             work.check_settings()
         run = RunDir(options.out, work.kind)
         if not layout.is_in_process:
-            examiner.check_stored_trials(self._checked_trials)
+            self.trial_warnings = examiner.check_stored_trials(self._checked_trials)
         # The import of a plugin may have changed it.
         set_float32_precision(self.model.device.type)
         if share.of_gpu < 1 and self.model.device.type == "cuda":

@@ -18,7 +18,7 @@ from ....errors import RunError, UsageError
 from ..errors import translate_write_errors
 from ..settings import RunOptions
 from ..stopping import StopSignal
-from ..user_code.examination_sites import describe_trial, warn_once
+from ..user_code.examination_sites import describe_trial
 from ..user_code.examiner import Examiner
 from .pool import WorkerDiedError, WorkerPool
 from .worker_errors import build_fatal_error, build_placement_error, build_start_error
@@ -122,14 +122,11 @@ class WorkerSite:
         if on_gpu and call.exception():  # An index out of range leaves CUDA unusable.
             pool.kill_idle_actor(handle)
         try:
-            reply, warnings = call.result()
+            return call.result()
         except UsageError, WorkerDiedError, StorageUnavailableError:
             raise
         except Exception as error:
             raise build_fatal_error(error) from None
-        for text in warnings:
-            warn_once(text)
-        return reply
 
 
 def _print_output(call: Future) -> None:

@@ -103,8 +103,7 @@ class Reference:
         errors = measure_errors(outputs, self.outputs)
         tolerances = torch.tensor(TOLERANCES[bits])
         if (errors > tolerances).any():  # Quantised or very deep networks amplify rounding.
-            nudge_BCHW = 1 + max(2.0**-bits, MIN_NUDGE) * make_noise(self.inputs_BCHW.shape)
-            noise = measure_errors(run(self.inputs_BCHW * nudge_BCHW), outputs)
+            noise = measure_errors(run(nudge(self.inputs_BCHW, bits)), outputs)
             tolerances = tolerances.maximum(NUDGE_FACTOR * noise)
         for index, (step, values) in enumerate([("forward", "logits"), ("backward", "gradients")]):
             if errors[index] > tolerances[index]:
@@ -166,6 +165,11 @@ def measure_error(actual: Tensor, expected: Tensor) -> float:
         return math.inf
     actual, expected = (values.double().nan_to_num(0, 0, 0) for values in (actual, expected))
     return float((actual - expected).norm() / expected.norm().clamp_min(1e-30))
+
+
+def nudge(inputs: Tensor, mantissa_bits: int) -> Tensor:
+    """Change each value about as much as rounding to a precision does."""
+    return inputs * (1 + max(2.0**-mantissa_bits, MIN_NUDGE) * make_noise(inputs.shape))
 
 
 def make_noise(shape: torch.Size) -> Tensor:

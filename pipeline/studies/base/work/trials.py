@@ -6,11 +6,11 @@ No analysis of the source sees a retrained explainer or a patched library, but a
 import hashlib
 import io
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, fields, replace
 from functools import cached_property
 from importlib.metadata import version
-from typing import Any, ClassVar, Literal, NamedTuple, Self
+from typing import ClassVar, Literal, Self
 
 import numpy as np
 import torch
@@ -21,7 +21,7 @@ from ....core.storage.trials import TOLERANCE, Trial
 from ....core.system.devices import describe_device
 from ....core.system.torch_state import preserve_torch_settings
 from ....models import Model
-from .reference import MIN_NUDGE, NUDGE_FACTOR, count_mantissa_bits, make_noise, measure_error
+from .reference import NUDGE_FACTOR, count_mantissa_bits, make_noise, measure_error, nudge
 
 SKETCH_SIZE = 64
 OTHER_SEEDS = 3
@@ -64,13 +64,6 @@ class TrialImage:
         return cls(**values | {"regions_HW": values["regions_HW"].long()})
 
 
-class TrialResult(NamedTuple):
-    """The sketch of a whole result, and the part of the result that a row stores too."""
-
-    values: Tensor
-    row_values: Tensor = torch.zeros(0)
-
-
 @dataclass(frozen=True, kw_only=True)
 class Subject(ABC):
     """A function, plugin or network of the user, together with the model that it needs.
@@ -103,12 +96,8 @@ class Subject(ABC):
         return self.role == "method" and not self.must_succeed
 
     @abstractmethod
-    def compute(self, image: TrialImage) -> TrialResult:
-        """Call the code once. Its errors are raised as UsageError."""
-
-    def read_row(self, row: Mapping[str, Any]) -> Tensor | None:
-        """Return the `row_values` that a stored row holds, if it holds them."""
-        return None
+    def compute(self, image: TrialImage) -> Tensor:
+        """Call the code once, and return a sketch of the result. Errors become UsageError."""
 
     def ignores_model(self, image: TrialImage, trial: Trial) -> bool:
         """Check, after a call, whether the code explains another network than the model."""
@@ -143,7 +132,7 @@ class Subject(ABC):
             "numpy": np.__version__,
         }
 
-    def run(self, image: TrialImage, threads: int) -> TrialResult:
+    def run(self, image: TrialImage, threads: int) -> Tensor:
         """Call the code with a number of threads."""
         with preserve_torch_settings():
             if threads != torch.get_num_threads():
@@ -156,33 +145,18 @@ class Subject(ABC):
         """Check whether a result equals that of a trial within the tolerance."""
         return measure_error(values, torch.tensor(trial.values)) <= self.tolerance
 
-    def measure_difference(
-        self,
-        image: TrialImage,
-        threads: int,
-        actual: Tensor,
-        expected: Tensor,
-        *,
-        is_row: bool = False,
-    ) -> float:
-        """Return the relative error of a result, or 0 if rounding may explain it.
-
-        Rounding may explain a few times what a nudge of the image changes. A row's device is
-        unknown, so with `is_row`, the nudged call also draws other random numbers.
-        """
-        if (error := measure_error(actual, expected)) <= self.tolerance:
+    def measure_difference(self, image: TrialImage, values: Tensor, trial: Trial) -> float:
+        """Return the relative error of a result, or 0 if rounding may explain it."""
+        if (error := measure_error(values, torch.tensor(trial.values))) <= self.tolerance:
             return 0.0
-        bits = count_mantissa_bits(self.model.dtype)
-        nudge_CHW = 1 + max(2.0**-bits, MIN_NUDGE) * make_noise(image.image_CHW.shape)
-        key = f"{image.key}." if is_row else image.key
-        nudged = self.run(replace(image, image_CHW=image.image_CHW * nudge_CHW, key=key), threads)
-        noise = measure_error(nudged.row_values if is_row else nudged.values, actual)
+        nudged_CHW = nudge(image.image_CHW, count_mantissa_bits(self.model.dtype))
+        noise = measure_error(self.run(replace(image, image_CHW=nudged_CHW), trial.threads), values)
         return 0.0 if error <= NUDGE_FACTOR * noise else error
 
     def depends_on_seed(self, image: TrialImage, threads: int, values: Tensor) -> bool:
         """Check whether other random numbers change the `values` of an image."""
         reseeded = (replace(image, key=f"{image.key}.{seed}") for seed in range(OTHER_SEEDS))
-        errors = (measure_error(self.run(other, threads).values, values) for other in reseeded)
+        errors = (measure_error(self.run(other, threads), values) for other in reseeded)
         return any(error > self.tolerance for error in errors)
 
 

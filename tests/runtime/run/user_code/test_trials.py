@@ -69,6 +69,9 @@ def unseeded(model, images, targets):
 
 GENERATOR = np.random.default_rng(0)
 
+def retrained(model, images, targets):
+    return read("method.txt") * (1 + unseeded(model, images, targets))
+
 def stateful(model, images, targets):
     return GENERATOR.random((8, 8))
 
@@ -199,15 +202,24 @@ def test_rows_without_a_trial_are_compared_with_the_code(changed):
 
 
 @pytest.mark.thorough
-def test_unchanged_functions_keep_their_rows_under_other_numbers_of_threads(capsys):
-    names = "gradient smooth numpy_noise python_noise unseeded stateful optimised sampled projected"
-    methods = f"methods=[{','.join(f'trial_code.py:{x}' for x in [*names.split(), 'empty'])}]"
+def test_unchanged_functions_keep_their_rows_under_other_numbers_of_threads():
+    names = "gradient smooth numpy_noise python_noise optimised sampled projected empty"
+    methods = f"methods=[{','.join(f'trial_code.py:{x}' for x in names.split())}]"
     first = run(*OWN_NETWORK, methods)
-    warned = [x.split()[1] for x in capsys.readouterr().out.splitlines() if "warning: meth" in x]
-    assert list(dict.fromkeys(warned)) == ["methods.unseeded:", "methods.stateful:"]
     for threads in (2, 3, 1):
         torch.set_num_threads(threads)
         assert run(*OWN_NETWORK, methods) == first
+
+
+@pytest.mark.thorough
+def test_rows_of_a_function_that_cannot_be_checked_are_computed_again():
+    methods = "methods=[trial_code.py:retrained,trial_code.py:stateful,trial_code.py:unseeded]"
+    arguments = (methods, "methods.unseeded.code_version=1")
+    _, before = run(*arguments)
+    Path("method.txt").write_text("-1")
+    _, times = run(*arguments)
+    assert {key[0] for key in times if times[key] == before[key]} == {"unseeded"}
+    assert read_scores("run", "retrained").max() < 0
 
 
 @pytest.mark.thorough
@@ -564,7 +576,7 @@ def test_row_of_a_changed_image_is_shown_again_after_an_edit_of_its_method():
 
 
 @pytest.mark.thorough
-def test_patch_that_calls_the_replaced_method_stays_with_a_module(monkeypatch):
+def test_detaching_patch_stays_with_a_module_but_reaches_only_the_function(monkeypatch):
     def forward(self, query, key, value, **options):
         return self.original_forward(query, key, value.detach(), **options)
 
@@ -574,8 +586,18 @@ def test_patch_that_calls_the_replaced_method_stays_with_a_module(monkeypatch):
     network = VisionTransformer(32, 8, 1, 2, 8, 8, num_classes=3)
     network.heads.head.reset_parameters()
     network.class_token.data.normal_()
-    with pytest.raises(UsageError, match="A patch of MultiheadAttention"):
-        plain.compare(network, INPUTS, "run", methods=[gradient, "saliency"])
+    plain.compare(network, INPUTS, "run", methods=[gradient, "input_x_gradient"])
+
+    def differentiate():
+        images = torch.stack(INPUTS).requires_grad_()
+        return torch.autograd.grad(network(images).amax(1).sum(), images)[0]
+
+    patched = differentiate()
+    monkeypatch.setattr(attention, "forward", attention.original_forward)
+    whole = torch.stack(INPUTS) * differentiate()
+    for method, values in [("gradient", patched), ("input_x_gradient", whole)]:
+        expected = nn.functional.avg_pool2d(values.detach().sum(1), 8).flatten(1).numpy()
+        assert read_scores("run", method)[::2] == pytest.approx(expected, abs=1e-6, rel=1e-3)
 
 
 @pytest.mark.thorough

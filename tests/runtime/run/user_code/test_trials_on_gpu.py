@@ -176,31 +176,27 @@ def endless_on_the_cpu(model, images, targets):
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("forked_processes")
-def test_a_caller_without_the_workers_gpu_gives_up_with_a_note(tmp_path, monkeypatch):
+def test_a_caller_without_the_workers_gpu_stops_only_for_a_patch(tmp_path, monkeypatch):
     monkeypatch.setattr("pixel_quorum.runtime.run.workers.local_pool.choose_device", lambda: "cpu")
-    with give_api_workers_a_gpu(tmp_path), pytest.warns(match="more than 5 s without a GPU"):
+    monkeypatch.setattr("pixel_quorum.models.library_patches.NAMESPACES", ())
+    monkeypatch.setattr("pixel_quorum.api.function_trials.CPU_PATIENCE_S", 0.5)
+    with give_api_workers_a_gpu(tmp_path):
         result = compare(endless_on_the_cpu, workers=1)
-    plain.assert_plain_aucs(result, plain.build_cnn(), INPUTS)
+        plain.assert_plain_aucs(result, plain.build_cnn(), INPUTS)
+        monkeypatch.setattr(nn.Flatten, "forward", lambda _, x: x.flatten(1))
+        with pytest.raises(UsageError, match=r"patch of .*Flatten.*without a GPU"):
+            compare(endless_on_the_cpu, workers=1)
 
 
-def test_a_cpu_keeps_the_rows_of_a_gpu_whose_trials_it_cannot_repeat(
-    without_report, monkeypatch, capsys
-):
-    methods = (endless_on_the_cpu, "gpu_code.py:rise")
+def test_a_cpu_keeps_no_rows_of_a_gpu_whose_trial_it_cannot_repeat(without_report, monkeypatch):
     with give_this_process_a_gpu():
-        rows = compare(*methods).rows
+        compare("gpu_code.py:rise")
     monkeypatch.setattr("pixel_quorum.runtime.run.workers.local_pool.choose_device", lambda: "cpu")
-    monkeypatch.setattr("pixel_quorum.runtime.run.user_code.trial_calls.CPU_PATIENCE_S", 0.3)
-    monkeypatch.setattr("pixel_quorum.core.system.patience.SILENT_S", 0)
-    assert compare(*methods).rows == rows
-    output = capsys.readouterr().out
-    assert output.count("Its trial cannot be repeated here") == 2
-    assert "Trying methods.endless_on_the_cpu on one image, on the CPU" in output
+    with pytest.raises(UsageError, match="The function rise raised"):
+        compare("gpu_code.py:rise")
 
 
-def test_a_gpu_replaces_the_rows_of_another_result_but_not_of_other_random_numbers(
-    without_report, capsys
-):
+def test_a_gpu_replaces_the_rows_that_it_does_not_reproduce(without_report):
     def drawn(heatmaps):
         return torch.rand(()) + 10 * heatmaps.is_cuda
 
@@ -210,12 +206,7 @@ def test_a_gpu_replaces_the_rows_of_another_result_but_not_of_other_random_numbe
     rows = compare("random_0", metrics=[drawn, fixed]).rows
     with give_this_process_a_gpu():
         new_rows = compare("random_0", metrics=[drawn, fixed]).rows
-    before, after = (
-        {(row["judge"], row["value"]) for row in table.to_pylist()} for table in (rows, new_rows)
-    )
-    assert (before - after, after - before) == ({("fixed", 1)}, {("fixed", 11)})
-    output = capsys.readouterr().out
-    assert "metrics.drawn: This device draws other random numbers" in output
+    assert max(rows["value"].to_pylist()) <= 1 and min(new_rows["value"].to_pylist()) >= 10
 
 
 def test_a_call_leaves_no_network_on_the_gpu(without_report, request):
