@@ -27,6 +27,7 @@ from pixel_quorum.core.components.limits import (
 )
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.system.exit_statuses import REJECTED_STATUS
+from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
 
 
@@ -69,16 +70,18 @@ def main(settings: dict[str, Any]) -> None:
 
     The exit status is 3 if a threshold of `fail_if` is exceeded.
     """
+    from pixel_quorum.analysis.report import Section
     from pixel_quorum.analysis.report.method_styles import MethodStyles
     from pixel_quorum.analysis.report.page import write_report
+    from pixel_quorum.analysis.report.templates import render_document
     from pixel_quorum.core.storage import open_rows
     from pixel_quorum.core.storage.selections import check_one_split, describe_pooled_selections
     from pixel_quorum.curves.comparison import agreement
     from pixel_quorum.curves.comparison.drift import compute_drift
     from pixel_quorum.curves.comparison.matching import match_rows
     from pixel_quorum.curves.comparison.names import DriftNames
-    from pixel_quorum.curves.comparison.page import build_comparison_section
-    from pixel_quorum.curves.report.image_figure import build_panels
+    from pixel_quorum.curves.comparison.page import build_comparison_document
+    from pixel_quorum.curves.comparison.reused_heatmaps import find_reused_heatmaps
     from pixel_quorum.curves.rows import CURVES
 
     config = read_options(CompareConfig, settings)
@@ -90,7 +93,10 @@ def main(settings: dict[str, Any]) -> None:
     pairs = match_rows(
         run, against_run, across=config.across, where=filters, plugins=config.plugins
     )
-    pairs, notes = pairs.drop_reused_heatmaps()
+    is_reused_P, notes = find_reused_heatmaps(pairs, {})
+    if is_reused_P.all():
+        raise UsageError(" ".join(notes))
+    pairs = pairs.select(~is_reused_P)
     run_names = (f"out={run.out}", f"against={against_run.out}")
     for name in ("loss", "change"):
         if getattr(config.fail_if, name) is not None:
@@ -104,25 +110,16 @@ def main(settings: dict[str, Any]) -> None:
     magnitudes_note = agreement.list_marked_differences(pairs, drift)
     notes += filter(None, dict.fromkeys([*outdated_notes, *pooled_notes, magnitudes_note]))
 
-    agreement.save_comparison(run, drift, agreements, magnitudes_note)
-    section = build_comparison_section(
-        (run, against_run),
-        drift,
-        agreements,
-        drift_names=names,
-        names=("out", "against"),
-        draw=build_panels,
-        gallery=config.gallery,
-        plugins=config.plugins,
-        notes=list(map(names.name_metrics, notes)),
-    )
+    agreement.save_comparison(run, drift, agreements, names, magnitudes_note)
+    notes = list(map(names.name_metrics, notes))
+    document = build_comparison_document(pairs, drift, agreements, names, notes, config.gallery)
+    models = dict.fromkeys(str(x[name]) for x in agreements for name in ("model", "against_model"))
+    datasets = dict.fromkeys(str(x["dataset"]) for x in agreements)
+    section = Section(html=render_document(document), models=list(models), datasets=list(datasets))
     report_location = write_report(
         run, [section], confidence=config.confidence, title="Comparison of two runs", name="drift"
     )
-    warnings = [note for note in notes if note.startswith("warning")]
-    remarks = [note for note in notes if note not in warnings]
-    table = agreement.build_agreement_table(agreements)
-    print("\n".join([*warnings, table.to_text(), *remarks, f"report: {report_location}"]))
+    print(f"{document.to_text()}\nreport: {report_location}")
     violations = agreement.list_exceeded_thresholds(agreements, asdict(config.fail_if))
     if violations:
         print("\n".join(violations))

@@ -47,7 +47,7 @@ def main(settings: dict[str, Any]) -> None:
 
     If too many rows fail, the remaining methods are compared before the `RunError` is raised.
     """
-    from pixel_quorum.curves.recommendation.advice import save_recommendation
+    from pixel_quorum.core.storage import Storage
     from pixel_quorum.curves.recommendation.rounds import choose_curve_masking, find_recommendation
     from pixel_quorum.data import build_dataset
     from pixel_quorum.data.selection_checks import check_selection
@@ -84,12 +84,14 @@ def main(settings: dict[str, Any]) -> None:
             thorough=config.thorough,
         )
         total = replace(session.compute_total_outcome(), max_failed=config.max_failed)
-    print(f"\n{recommendation.build_table().to_text()}\n\n{recommendation.format_advice()}\n")
+    document, run = recommendation.build_document(), Storage(config.out)
+    print(f"\n{document.to_text()}\n")
     print(
         f"forward passes: {total.counters.forwards:,}; every method on every image would take "
         f"about {exhaustive_forwards:,}"
     )
-    save_recommendation(config.out, recommendation)
+    run.write(run.path("recommendation.csv"), recommendation.build_table().to_csv().encode())
+    run.write(run.path("recommendation.md"), document.to_markdown().encode())
     if total.failure is not None:
         raise total.failure
 

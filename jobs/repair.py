@@ -77,6 +77,7 @@ def main(settings: dict[str, Any]) -> None:
     details = " ".join(f"{topic.heading}. {topic.text}" for topic in result.topics)
     texts = {"status": result.status, "summary": " ".join(result.summary), "details": details}
     texts["decision"] = result.decision or result.status
+    texts |= {"model": result.model, "weights": result.original_weights}
     tracking.log_repair(settings, result.fingerprint, result.numbers | texts)
     print(f"\n{result.format_screen()}\n\nreport: {report_path}")
     if result.status == "refused":

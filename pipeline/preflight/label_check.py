@@ -11,6 +11,7 @@ import torch
 from ..analysis.statistics.label_fit import MATCHING_ADVICE, OVERRULING_ADVICE
 from ..core.storage import RunDir
 from ..core.system.error_messages import end_sentence
+from ..core.system.fact_lines import print_facts
 from ..core.system.failures import format_failure_reasons
 from ..data.classes.labels import group_similar_names
 from ..data.shards import Shards
@@ -76,7 +77,7 @@ def check_before_run(settings: Mapping[str, Any], model: Model, data: Shards) ->
     raise_if_run_stops(settings, model, data, result)
     if "labels" in (facts := result.report.facts):
         accuracy = f" The accuracy is {facts['accuracy']}." if "accuracy" in facts else ""
-        print(f"labels: {facts['labels']}{accuracy}", flush=True)
+        print_facts(f"labels: {facts['labels']}{accuracy}")
     warnings = [*result.model_warnings, *result.report.warnings]
     for warning in warnings:
         print(f"warning: {warning}", flush=True)

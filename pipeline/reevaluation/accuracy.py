@@ -5,7 +5,7 @@ does, and otherwise 0. Its mean over a set of images is the fall of their accura
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -95,12 +95,16 @@ class PredictionCheck(NamedTuple):
         changes: Sentences on the accuracy before and now.
         notes: Sentences on what was left out.
         metrics: The rows of the verdict's table of metrics, for the `baseline` and `now`.
+        details: Further notes, which the terminal leaves to the report.
+        flips: The share of all compared images whose prediction has changed.
     """
 
     quantities: list[Quantity]
     changes: list[str]
     notes: list[str]
     metrics: dict[str, list[MetricRecord]]
+    details: Sequence[str] = ()
+    flips: float | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -149,8 +153,9 @@ class PredictionTests:
                 f"warning: {n_missing} of the baseline's {len(pairs.names)} images could not be "
                 "compared, because they have changed, are missing or could not be classified."
             )
+        details = []
         if n_small := sum(not subset.is_testable for subset in subsets):
-            notes.append(
+            details.append(
                 f"A class or group with fewer than {MIN_SUBSET_IMAGES} images has no test "
                 f"of its own. This applies to {n_small} of {len(subsets) - 1}."
             )
@@ -170,7 +175,10 @@ class PredictionTests:
             )
             quantities.append(build_untested_quantity("accuracy of each label", reason))
         metrics = self._tabulate_metrics(pairs, sides)
-        return PredictionCheck(quantities, _describe_changes(subsets), notes, metrics)
+        is_flipped_m = (pairs.now_n != pairs.before_n)[pairs.is_compared_n]
+        flips = float(is_flipped_m.mean()) if len(is_flipped_m) else None
+        changes = _describe_changes(subsets)
+        return PredictionCheck(quantities, changes, notes, metrics, details, flips)
 
     def is_healthy(self, pairs: PairedPredictions, target: int, rule: DecisionRule) -> bool:
         """Return whether a checkpoint still recognises the images, above all the class `target`.

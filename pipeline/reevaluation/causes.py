@@ -21,7 +21,7 @@ SUBJECT_FORMATS = {
     METRIC: "The classifier's {}",
     CONFIDENCE: "The mean probability of the predicted class",
     "flips": "The share of changed predictions (flips)",
-    "shortcut": "The growth of the shortcut {}",
+    "shortcut": "The gap of the shortcut {}",
     UNTESTED: "The {}",
 }
 FormatMethod = Callable[[str], str]

@@ -74,10 +74,11 @@ def match_baseline(
     expected = baseline.stored.preprocessing
     if overrides.get("weights") and _lacks_image_processor(local_settings):
         model_settings["preprocessing"] = {**expected, **given}
+    notes = []
     inherited = dict(baseline.stored.recorded_kwargs) if not overrides.get("name") else None
     if inherited and _is_bare_checkpoint(local_settings.get("weights"), inherited):
         model_settings["kwargs"] = inherited | model_settings.get("kwargs", {})
-        print(f"The checkpoint is built like the baseline: {format_options(inherited)}.")
+        notes.append(f"The checkpoint is built like the baseline: {format_options(inherited)}.")
     model = load_configured_model({**settings, "model": model_settings}, "cpu")
     check_model(model)
     matched: dict[str, Any] = {"model": model_settings}
@@ -89,7 +90,7 @@ def match_baseline(
             _check_class_names(named if may_map_labels else model, names, build_dataset(settings))
             if named is not model:
                 model, matched[INHERITED_NAMES_KEY] = named, names
-                print("The checkpoint lists no classes, so it gets those of the baseline.")
+                notes.append("The checkpoint lists no classes, so it gets those of the baseline.")
 
     typed = overrides.get("preprocessing") or ()
     recorded = find_own_preprocessing({**settings, **matched}, model, baseline.stored, typed)
@@ -106,7 +107,7 @@ def match_baseline(
         model_settings["preprocessing"] = {**crop, **given, **kept}
         model = replace(model, preprocessing=model.preprocessing | kept)
     checked = {**settings, **matched, "label_check": label_check}
-    notes = _check_against_labels(checked, model, baseline) if baseline.are_classes else []
+    notes += _check_against_labels(checked, model, baseline) if baseline.are_classes else []
     if recorded:
         notes = [f"The checkpoint is tested as it records: {format_options(recorded)}.", *notes]
     if not kept:

@@ -53,6 +53,8 @@ def compute_single_loss(
     series: Series, controls: Sequence[Series], scale: float, lift: float
 ) -> tuple[np.ndarray, str]:
     """Return the loss of a metric without an opposite curve, and any doubt about its cause."""
+    if not series.sign:
+        return measure_change(series)
     controls = [entry for entry in controls if entry.key.objective == series.key.objective]
     losses = [series["loss"]]
     if series.is_area:
@@ -67,6 +69,13 @@ def compute_single_loss(
     if controls and (series.is_area or is_doubtful or np.isnan(lift)):
         losses.append(series["loss"] - average_series(controls, "loss"))
     return _choose_smallest(losses), DOUBT if is_doubtful else ""
+
+
+def measure_change(series: Series) -> tuple[np.ndarray, str]:
+    """Return the change of a metric without a direction, and why it cannot be a regression."""
+    change_N = series["difference"]
+    doubt = "the metric does not declare more_is_better, so the change may be a gain or a loss"
+    return -change_N if compute_mean(change_N) < 0 else change_N, doubt
 
 
 def _choose_smallest(losses: Sequence[np.ndarray]) -> np.ndarray:

@@ -17,6 +17,7 @@ from typing import Any
 from ..audits.repair.retests import Reference
 from ..core.storage import Storage
 from ..core.storage.provenance import StoredSettings
+from ..core.system.fact_lines import print_facts
 from ..curves.rows import CURVES
 from ..data.run_images import MOVED_ADVICE
 from ..errors import UsageError
@@ -38,7 +39,7 @@ def enter_baseline_directory(
     if directory is None:
         yield settings, baseline
         return
-    print(f"The baseline's relative paths are read from {directory}.", flush=True)
+    print_facts(f"The baseline's relative paths are read from {directory}.")
     outputs = {name: Storage(settings[name]).location() for name in ("out", "history", "baselines")}
     inputs = {name: _make_absolute(settings[name]) for name in ("shards", "dataset", "masks")}
     model = {

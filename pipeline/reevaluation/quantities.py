@@ -12,9 +12,10 @@ The controls have no quantities.
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -22,12 +23,13 @@ import pyarrow as pa
 from ..analysis.statistics.units import Units
 from ..analysis.statistics.value_ranges import get_difference_range, get_value_range
 from ..curves.analysis.row_settings import RowSettings
+from ..curves.comparison.drift import DriftScores, average_sides
 from ..curves.comparison.matching import RowType
 from ..curves.report.column_titles import find_title, read_presets
 from .accuracy import ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, METRIC
 from .collapse import CONFIDENCE
-from .confidence import compute_gap_loss, compute_single_loss, measure_lift
-from .series import Series, compute_mean, split_drift
+from .confidence import compute_gap_loss, compute_single_loss, measure_change, measure_lift
+from .series import TYPE_COLUMNS, Series, compute_mean
 from .tolerances import SINGLE_CURVE_TOLERANCE, measure_scale
 from .verdicts import Quantity
 
@@ -71,9 +73,18 @@ def collect_quantities(
     `left_out` counts the baseline's rows without a pair.
     """
     rules = rules or MetricRules()
-    series = split_drift(
-        drift, units or Units(), left_out, rules.names, rules.settings, rules.top1_areas
-    )
+    scores = DriftScores(drift, TYPE_COLUMNS, units or Units(), sorted(left_out))
+    series = [
+        Series(
+            key=key,
+            scores=scores,
+            metric=rules.names.get(key.fingerprint, ""),
+            settings=rules.settings.get(key.fingerprint),
+            n_missing=left_out.get(key, 0),
+            top1_area=rules.top1_areas.get(key, np.nan),
+        )
+        for key in map(RowType._make, scores.pairs)
+    ]
     lift = measure_lift(series)
     quantities: list[Quantity] = []
     for metric in dict.fromkeys(x.metric for x in sorted(series, key=lambda x: not x.is_area)):
@@ -82,7 +93,7 @@ def collect_quantities(
             tests = _MetricTests([x for x in series if x.metric == metric], limit, lift)
             quantities += tests.iter_quantities(is_default)
     # All metrics score the same orders, which are tested once, on the most images.
-    fullest = {x.key[:2]: x for x in sorted(series, key=lambda x: (len(x.rows), x.is_area))}
+    fullest = {x.key[:2]: x for x in sorted(series, key=lambda x: (len(x), x.is_area))}
     for entry in fullest.values():
         if not entry.is_control:
             quantities += _iter_order_quantities(entry, tolerance, rules)
@@ -101,7 +112,7 @@ class _MetricTests:
         for entry in series:
             if not entry.is_control:
                 self._by_method[entry.key.method].append(entry)
-        self._fullest = fullest = max(series, key=lambda entry: len(entry.rows))
+        self._fullest = fullest = max(series, key=len)
         baseline_N = np.concatenate([entry["against_value"] for entry in series])
         self._scale = measure_scale(fullest, baseline_N)
         is_auc = fullest.measure.startswith("auc_")
@@ -137,15 +148,17 @@ class _MetricTests:
         return replace(
             _build_quantity(self._kind, title, series, loss_N, tolerance),
             sign=series.sign,
-            metric_values=_average_sides(series["against_value"], series["value"]),
+            metric_values=average_sides(series["against_value"], series["value"]),
             scale=self._scale,
         )
 
     def _build_plain(self, series: Series) -> Quantity:
         own_measures = series.stored_metric.own_measures
         value_range = get_value_range(series.stored_measure, own_measures=own_measures)
+        loss_N, doubt = (series["loss"], "") if series.sign else measure_change(series)
         return replace(
-            self._build(series, series["loss"], self._tolerance),
+            self._build(series, loss_N, self._tolerance),
+            doubt=doubt,
             within=get_difference_range(value_range),
         )
 
@@ -162,7 +175,7 @@ class _MetricTests:
             self._build(high, loss_N, self._scale * self._tolerance),
             subject=high.key.method,
             measure=f"{high.key.objective} minus {low.key.objective} AUC{self._suffix}",
-            metric_values=_average_sides(*(high[x] - low[x] for x in ("against_value", "value"))),
+            metric_values=average_sides(*(high[x] - low[x] for x in ("against_value", "value"))),
             n_missing=max(low.n_missing, high.n_missing),
             doubt=doubt,
             has_margin=True,
@@ -181,17 +194,10 @@ def _build_quantity(
         fingerprint=series.key.fingerprint,
         tolerance=tolerance,
         values_n=value_N[is_known_N],
-        unit_n=series.unit_N[is_known_N],
+        unit_n=series.scores["value"].cluster_n[is_known_N],
         has_same_rows=series.has_same_rows,
         n_missing=series.n_missing,
     )
-
-
-def _average_sides(before_N: np.ndarray, now_N: np.ndarray) -> tuple[float, float] | None:
-    """Return both means over the images that have both values, or None if there are none."""
-    if not (is_known_N := np.isfinite(now_N - before_N)).any():
-        return None
-    return float(before_N[is_known_N].mean()), float(now_N[is_known_N].mean())
 
 
 def _are_objectives_equal(series: Sequence[Series]) -> bool:
@@ -233,7 +239,22 @@ def _build_flip_quantity(series: Sequence[Series], tolerance: float) -> Quantity
         subject="",
         tolerance=tolerance,
         values_n=flipped_N[is_known_N],
-        unit_n=series[0].unit_N[is_known_N],
+        unit_n=series[0].scores["flipped"].cluster_n[is_known_N],
         is_binary=True,
-        has_same_rows=all(entry.has_same_rows for entry in series if len(entry.rows)),
+        has_same_rows=all(entry.has_same_rows for entry in series if len(entry)),
     )
+
+
+def iter_magnitude_columns(
+    quantities: Iterable[Quantity], settings: Mapping[str, RowSettings]
+) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield the measures that read magnitudes, with what `build_magnitudes_note` needs of each."""
+    for quantity in quantities:
+        own = settings.get(quantity.fingerprint)
+        if own is None or quantity.kind == "orders":
+            continue
+        columns = own.magnitude_columns
+        if quantity.kind == "moved":  # It sums the heatmap, whatever the rows' metric reads.
+            columns = {"reads_magnitudes": True, "has_drawn_magnitudes": own.is_search}
+        if columns["reads_magnitudes"]:
+            yield quantity.measure, {"method": quantity.method, **columns}

@@ -1,23 +1,21 @@
 """Write `report/reevaluation.html`: the verdict, the methods, the trend and the changed images."""
 
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..analysis.report import Section, overlays, page
-from ..analysis.report.document import Output
+from ..analysis.report.document import Document, Output, TableBlock, Text
 from ..analysis.report.image_reader import GalleryRow, RunImageReader
 from ..analysis.report.metric_tables import build_metric_blocks
 from ..analysis.report.tables import Table
-from ..analysis.report.templates import render_document, render_template
+from ..analysis.report.templates import render_template
 from ..core.storage import Storage
 from ..curves.analysis.magnitudes import MAGNITUDES_MARK
-from ..curves.comparison.drift import DisplayedDrift, DriftedImage, find_most_drifted_images
+from ..curves.comparison.drift import DriftedImage, find_most_drifted_images
 from ..curves.report.image_figure import Panel, build_panels
 from .causes import MIN_REPORTED_CHANGE, format_value, sort_by_severity
 from .history import HistoryRecord
@@ -27,27 +25,19 @@ from .verdicts import PASS, Quantity, QuantityVerdict
 
 TINTED_SHARE = 0.3
 """The pictures show only this share of the players, because the end of an order is arbitrary."""
-ARROWS = {1: "\N{NO-BREAK SPACE}↑", -1: "\N{NO-BREAK SPACE}↓", 0: ""}
-
-
-@dataclass(frozen=True, kw_only=True)
-class Explanations:
-    """What only a baseline of curves adds. `images` come from `iter_image_comparisons`."""
-
-    images: Sequence[Mapping[str, object]]
-    tables: Sequence[Table]
-
-
-class _Cell(NamedTuple):
-    text: str
-    word: str
+ARROWS = {1: " ↑", -1: " ↓", 0: ""}
+METHODS_LEGEND = (
+    "The worst methods and metrics come first. ↑ means that higher is better, and ↓ that lower is "
+    "better. Of a search's two orders, a cell shows the one that has lost more. “Inconclusive” "
+    "means that these images cannot decide. With the default tolerances, a loss does not count as "
+    "far as a change of the model's confidence explains it. The controls are not tested."
+)
 
 
 def select_changed_images(
     drift: pa.Table, quantities: Sequence[Quantity], verdicts: Sequence[QuantityVerdict], limit: int
 ) -> list[DriftedImage]:
     """Choose the images that show the cause of a verdict, each with one row of the worst method."""
-    drift = drift.select([*DisplayedDrift.__annotations__, "loss", "moved", "against_correct"])
     ranked = sort_by_severity(
         x for x in verdicts if x.n and not (x.is_only_change and x.word == PASS)
     )
@@ -86,54 +76,69 @@ def write_page(out: str, section: Section, title: str, confidence: float) -> Non
 
 
 def build_verdict_section(
-    result: RegressionCheckResult,
-    history: Sequence[HistoryRecord],
-    explanations: Explanations | None = None,
+    result: RegressionCheckResult, history: Sequence[HistoryRecord], further: Document | None = None
 ) -> Section:
-    """Render a result, with its details folded away."""
+    """Render a result with its details folded away. `further` has images, drift and facts."""
+    headline, *lines = (line.removeprefix("- ") for line in result.format_summary())
+    warnings = [note for note in result.notes if note.startswith("warning")]
+    document = Document(
+        {
+            "result/headline": Text(headline, Output.PAGE, style="quiet"),
+            "result/summary": Text("\n".join(lines), Output.PAGE),
+            "result/warnings": Text("\n".join(warnings), Output.PAGE, style="error"),
+            "result/methods": TableBlock(
+                _tabulate_methods(result), Output.PAGE, heading="Methods: baseline → now"
+            ),
+            "tests": TableBlock(result.build_table(), Output.PAGE),
+            "metrics/changes": Text("\n".join(result.changes[1:]), Output.PAGE),
+            **build_metric_blocks(result.metrics, Output.PAGE),
+            "notes": Text("\n".join(result.format_notes()), Output.PAGE),
+            **(further or {}),
+        }
+    )
+    template = Path(__file__).with_name("section.html")
     html = render_template(
-        Path(__file__).with_name("section.html"),
-        verdict=result.verdict,
-        summary=result.summarize(),
-        changes=result.changes[1:],
-        notes=result.format_notes(),
-        suffixes={
-            x.measure: ARROWS[x.sign] + MAGNITUDES_MARK * (x.measure in result.marked_measures)
-            for x in sort_by_severity(result.verdicts)
-            if x.method
-        },
-        magnitudes_note=result.magnitudes_note,
-        methods=_tabulate_methods(result),
-        quantities=result.build_table(result.styles.format_title),
-        metrics=render_document(build_metric_blocks(result.metrics, Output.PAGE))
-        if result.metrics
-        else "",
-        trend=plot_trend(history),
-        explanations=explanations,
+        template, verdict=result.verdict, document=document, trend=plot_trend(history)
     )
     return Section(
         html=html, models=[result.checkpoint.model], datasets=[f"{result.images:,} images"]
     )
 
 
-def _tabulate_methods(result: RegressionCheckResult) -> dict[str, dict[str, _Cell]]:
+def _tabulate_methods(result: RegressionCheckResult) -> Table:
     """Return a cell for each method and measure. Of two objectives, it shows the worse."""
-    table: dict[str, dict[str, _Cell]] = {}
-    for verdict in sort_by_severity(x for x in result.verdicts if x.method):
-        cells = table.setdefault(result.styles.format_title(verdict.method), {})
-        cells.setdefault(verdict.measure, _build_cell(verdict))
-    return table
+    worst: dict[str, dict[str, QuantityVerdict]] = {}
+    heads: dict[str, str] = {}
+    for x in sort_by_severity(verdict for verdict in result.verdicts if verdict.method):
+        worst.setdefault(x.method, {}).setdefault(x.measure, x)
+        mark = MAGNITUDES_MARK * (x.measure in result.marked_measures)
+        heads[x.measure] = f"{x.measure}{ARROWS[x.sign]}{mark}"
+    rows = [
+        [result.styles.format_title(method), *(_format_cell(own.get(measure)) for measure in heads)]
+        for method, own in worst.items()
+    ]
+    failed = [
+        (row, column)
+        for row, own in enumerate(worst.values())
+        for column, measure in enumerate(heads, start=1)
+        if measure in own and own[measure].word != PASS
+    ]
+    note = result.magnitudes_note and f"{MAGNITUDES_MARK} {result.magnitudes_note}"
+    return Table(["method", *heads.values()], rows, METHODS_LEGEND, bold_cells=failed, note=note)
 
 
-def _build_cell(verdict: QuantityVerdict) -> _Cell:
+def _format_cell(verdict: QuantityVerdict | None) -> str:
+    """Format the values of a method's quantity, with its verdict in a second line."""
+    if verdict is None:
+        return "-"
+    text, word = f"{verdict.mean:z.3f}", verdict.word
     if not verdict.n:
-        return _Cell("-", verdict.word)
-    if verdict.before is not None and verdict.now is not None:
-        values = (format_value(value, verdict) for value in (verdict.before, verdict.now))
-        return _Cell(" → ".join(values), verdict.word)
-    if verdict.kind == "moved":
-        return _Cell(f"{verdict.mean:z.1%}", verdict.word)
-    if not verdict.is_only_change:
-        return _Cell(f"{verdict.mean:z.3f}", verdict.word)
-    has_changed = verdict.word == PASS and verdict.mean > MIN_REPORTED_CHANGE
-    return _Cell(f"{verdict.mean:.0%}", "changed" if has_changed else verdict.word)
+        text = "-"
+    elif verdict.before is not None and verdict.now is not None:
+        text = " → ".join(format_value(value, verdict) for value in (verdict.before, verdict.now))
+    elif verdict.kind == "moved":
+        text = f"{verdict.mean:z.1%}"
+    elif verdict.is_only_change:
+        text = f"{verdict.mean:.0%}"
+        word = "changed" if word == PASS and verdict.mean > MIN_REPORTED_CHANGE else word
+    return f"{text}\n{word}"

@@ -2,21 +2,24 @@
 
 import json
 import math
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
-from typing import Any, NamedTuple
+from typing import Any
 from xml.etree import ElementTree
 
+from ..analysis.report.document import Document, Output, TableBlock, Text
 from ..analysis.report.method_styles import MethodStyles
-from ..analysis.report.metric_tables import build_metric_comparison
-from ..analysis.report.tables import Table, format_number
+from ..analysis.report.tables import Table, format_number, format_text_table
 from ..analysis.statistics.class_metrics import MetricRecord
 from ..core.storage import Storage
+from ..core.system.counts import format_count
 from ..core.system.exit_statuses import REJECTED_STATUS, UNDECIDED_STATUS
 from ..core.system.markdown_text import escape_markdown
 from .accuracy import ACCURACY, CLASS_ACCURACY, METRIC, NO_LABELS_NOTE
 from .baselines import Baseline
-from .causes import describe_causes, describe_changed_orders
+from .causes import describe_causes, describe_changed_orders, format_value, sort_by_severity
+from .collapse import CONFIDENCE
+from .history import HistoryRecord
 from .verdicts import (
     INCONCLUSIVE,
     PASS,
@@ -28,27 +31,20 @@ from .verdicts import (
 )
 
 TABLE_HEADERS = (
-    *("quantity", "verdict", "worse by", "interval"),
+    *("quantity", "before", "now", "verdict", "worse by", "interval"),
     *("tolerance", "images", "images needed"),
 )
+N_PRINTED_COLUMNS = 4
 MAX_LISTED_CLASSES = 10
 """The text for people lists only this many classes. The JSON and JUnit files have all classes."""
 ACCURACY_REMARKS = {PASS: " This passes.", INCONCLUSIVE: " This alone is inconclusive."}
 """They end the sentence on the accuracy if another quantity has caused a worse verdict."""
 MAX_ADVISED_IMAGES = 50_000
 FLIPS_NOTE = "By default, only unlabelled images count as flips."
-MAX_PRINTED_NOTES = 6
+MAX_PRINTED_NOTES, MAX_PRINTED_ROWS = 2, 5
+"""With these, the output of a check that passes without a warning has at most 15 lines."""
 MAX_PRINTED_IMAGES = 2
 EXIT_STATUSES = {PASS: 0, REGRESSION: REJECTED_STATUS, INCONCLUSIVE: UNDECIDED_STATUS}
-
-
-class Summary(NamedTuple):
-    """The text that ends the output, begins the report, and is sent as an alert."""
-
-    headline: str
-    accuracy: Sequence[str]
-    causes: Sequence[str]
-    remarks: Sequence[str]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -60,9 +56,13 @@ class RegressionCheckResult:
         strict: Whether an inconclusive verdict counts as a failure.
         changed: The images that changed most, as `<shard>/<key>`.
         notes: Messages about rows and images that were left out.
+        details: Further notes, which the terminal leaves to the report.
         untested: Sentences on the stored heatmaps that were made for other weights.
         changes: Sentences on the accuracy before and now.
         metrics: The rows of the verdict's table of metrics, for the `baseline` and `now`.
+        flips: The share of all compared images whose prediction has changed.
+        means: The mean of each method, metric and objective, `before` and `now`.
+        file: The name of the checkpoint's file or folder.
         styles: The display names of the methods.
         marked_measures: The measures of the verdicts that read a heatmap's magnitudes.
         magnitudes_note: The note that lists and explains them.
@@ -75,9 +75,13 @@ class RegressionCheckResult:
     strict: bool
     changed: Sequence[str] = ()
     notes: Sequence[str] = ()
+    details: Sequence[str] = ()
     untested: Sequence[str] = ()
     changes: Sequence[str] = ()
     metrics: Mapping[str, Sequence[MetricRecord]] = field(default_factory=dict)
+    flips: float | None = None
+    means: Sequence[Mapping[str, Any]] = ()
+    file: str = ""
     styles: MethodStyles = field(default_factory=MethodStyles)
     marked_measures: Collection[str] = ()
     magnitudes_note: str = ""
@@ -135,7 +139,7 @@ class RegressionCheckResult:
 
     def format_notes(self) -> list[str]:
         """Return the notes, after sentences on what the table leaves out."""
-        notes = list(self.notes)
+        notes = [*self.notes, *self.details]
         kinds = {verdict.kind: verdict.word for verdict in self.verdicts}
         if ACCURACY in kinds and kinds.get("flips") == PASS:
             notes.insert(0, FLIPS_NOTE)
@@ -145,30 +149,32 @@ class RegressionCheckResult:
             notes.insert(0, f"{listed} verdict.json has all classes.")
         return notes
 
-    def to_text(self) -> str:
-        """Return the output for the terminal. Only an audit has few enough tests for tables."""
-        if self.baseline.fingerprints:
-            notes = [note for note in self.notes if note != NO_LABELS_NOTE]
-            notes.sort(key=lambda note: not note.startswith("warning"))
-            if len(notes) > MAX_PRINTED_NOTES:
-                notes[MAX_PRINTED_NOTES - 1 :] = ["verdict.md and the report have further notes."]
-            notes += filter(None, [self.magnitudes_note])
-            return "\n".join([*notes, "", *self.format_summary()])
-        table = self.build_table().to_text()
-        if self.metrics:
-            table += f"\n\n{build_metric_comparison(self.metrics).to_text()}"
-        listed = self._select_listed_verdicts()
-        reasons = [f"{x.title}: {x.word}, {x.why}" for x in listed if x.word != PASS]
-        notes = [note for note in self.format_notes() if note != NO_LABELS_NOTE]
-        details = [table, *notes, *self.changes[1:], *reasons]
-        return "\n".join([*details, "", *self.format_summary()])
+    def to_text(self, earlier: HistoryRecord | None = None) -> str:
+        """Return the terminal's text. Of an `earlier` check's notes, it repeats only warnings."""
+        warnings = [note for note in self.notes if note.startswith("warning")]
+        known = [*warnings, NO_LABELS_NOTE, *(earlier or {}).get("notes", ())]
+        notes = [note for note in self.notes if note not in known]
+        if earlier and earlier.get("checkpoint", {}).get("weights") == self.checkpoint.weights:
+            notes.insert(0, f"These weights were already checked on {earlier['first'][:10]}.")
+        if n_more := len(notes[MAX_PRINTED_NOTES:]):
+            notes[MAX_PRINTED_NOTES - 1] += f" The report has {format_count(n_more, 'more notes')}."
+        rows = [self._format_cells(x)[:N_PRINTED_COLUMNS] for x in self._select_printed_verdicts()]
+        table = [format_text_table(TABLE_HEADERS[:N_PRINTED_COLUMNS], rows), ""] if rows else []
+        return "\n".join([*warnings, *notes[:MAX_PRINTED_NOTES], *table, *self.format_summary()])
+
+    def _select_printed_verdicts(self) -> list[QuantityVerdict]:
+        """Return the accuracy and the worst other means. A class or the confidence has to fail."""
+        measured = [
+            verdict
+            for verdict in self._select_listed_verdicts()
+            if verdict.now is not None
+            and (verdict.word != PASS or verdict.kind not in (CLASS_ACCURACY, CONFIDENCE))
+        ]
+        ranked = sorted(sort_by_severity(measured), key=lambda verdict: verdict.kind != ACCURACY)
+        printed = [verdict for verdict in measured if verdict in ranked[:MAX_PRINTED_ROWS]]
+        return sorted(printed, key=lambda verdict: verdict.kind != ACCURACY)
 
     def format_summary(self) -> list[str]:
-        """Return the lines of `summarize`."""
-        headline, accuracy, causes, remarks = self.summarize()
-        return [headline, *accuracy, *(f"- {cause}" for cause in causes), *remarks]
-
-    def summarize(self) -> Summary:
         """State the verdict, the change of the accuracy, and the causes from the worst."""
         headline = (
             f"{self.verdict}: {self.checkpoint.model} ({self.checkpoint.weights}) against "
@@ -181,10 +187,9 @@ class RegressionCheckResult:
         accuracy = [f"{line}{remark}" for line in self.changes[:1]]
         accuracy += [note for note in self.notes if note == NO_LABELS_NOTE]
         kinds = {x.kind for x in self.verdicts if x.word == self.verdict != PASS}
-        # Such a metric does not say which class has lost. An audit prints all changes anyway.
-        if METRIC in kinds and CLASS_ACCURACY not in kinds and self.baseline.fingerprints:
+        if METRIC in kinds and CLASS_ACCURACY not in kinds:  # It does not say which class has lost.
             accuracy += self.changes[1:][-1:]
-        return Summary(headline, accuracy, causes, self._list_remarks())
+        return [headline, *accuracy, *(f"- {cause}" for cause in causes), *self._list_remarks()]
 
     def _list_remarks(self) -> list[str]:
         lines = describe_changed_orders(self.verdicts, self.styles.format_title)
@@ -222,13 +227,26 @@ class RegressionCheckResult:
             f"at least {n_needed} images."
         )
 
-    def build_table(self, format_title: Callable[[str], str] = str) -> Table:
-        """Return the verdict and the statistics of each quantity. `format_title` names methods."""
-        verdicts = (
-            replace(verdict, subject=format_title(verdict.subject)) if verdict.method else verdict
-            for verdict in self._select_listed_verdicts()
+    def build_table(self) -> Table:
+        """Return the values, the verdict and the statistics of each quantity."""
+        return Table(TABLE_HEADERS, list(map(self._format_cells, self._select_listed_verdicts())))
+
+    def _format_cells(self, verdict: QuantityVerdict) -> list[str]:
+        """Format the table row of one quantity."""
+        title = verdict.title
+        if verdict.method:
+            title = f"{self.styles.format_title(verdict.subject)}: {verdict.measure}"
+        values = (
+            "-" if x is None else format_value(x, verdict) for x in (verdict.before, verdict.now)
         )
-        return Table(TABLE_HEADERS, list(map(_format_cells, verdicts)))
+        mean, low, high = (
+            format_number(x, "+.4f") for x in (verdict.mean, verdict.low, verdict.high)
+        )
+        images_needed = "-"
+        if verdict.word == INCONCLUSIVE and verdict.kind != UNTESTED:
+            images_needed = str(verdict.needed or "too many")
+        statistics = [mean, f"[{low}, {high}]", f"{verdict.tolerance:g}", str(verdict.n)]
+        return [title, *values, verdict.word, *statistics, images_needed]
 
     def to_dict(self) -> dict[str, Any]:
         """Return the content of `verdict.json`."""
@@ -245,19 +263,24 @@ class RegressionCheckResult:
             "quantities": [verdict_to_dict(verdict) for verdict in self.verdicts],
             "changed_most": list(self.changed),
             "changes": list(self.changes),
-            "notes": list(self.notes),
+            "notes": [*self.notes, *self.details],
+            "file": self.file,
+            "flips": self.flips,
+            "means": list(self.means),
             "metrics": dict(self.metrics),
         }
 
     def to_markdown(self) -> str:
         """Return the verdict, the table and the notes as Markdown, for a CI job's summary."""
-        headline, accuracy, causes, remarks = self.summarize()
-        first, last = (
-            [f"- {escape_markdown(line)}" for line in lines]
-            for lines in ([*accuracy, *causes, *remarks], [*self.changes[1:], *self.format_notes()])
+        headline, *lines = (line.removeprefix("- ") for line in self.format_summary())
+        document = Document(
+            summary=Text("\n".join(lines), Output.MARKDOWN),
+            tests=TableBlock(
+                replace(self.build_table(), note=self.magnitudes_note), Output.MARKDOWN
+            ),
+            notes=Text("\n".join([*self.changes[1:], *self.format_notes()]), Output.MARKDOWN),
         )
-        table = replace(self.build_table(), note=self.magnitudes_note).to_markdown()
-        return "\n".join([f"# {escape_markdown(headline)}", "", *first, "", table, *last, ""])
+        return f"# {escape_markdown(headline)}\n\n{document.to_markdown()}"
 
     def to_junit(self) -> bytes:
         """Format the result as a JUnit report with one test case for each quantity.
@@ -311,25 +334,6 @@ def verdict_to_dict(verdict: QuantityVerdict) -> dict[str, Any]:
         name: None if isinstance(value, float) and math.isnan(value) else value
         for name, value in asdict(verdict).items()
     }
-
-
-def _format_cells(verdict: QuantityVerdict) -> list[str]:
-    """Format the table row of one quantity."""
-    if verdict.word != INCONCLUSIVE or verdict.kind == UNTESTED:
-        images_needed = "-"
-    elif verdict.needed is None:
-        images_needed = "too many"
-    else:
-        images_needed = str(verdict.needed)
-    return [
-        verdict.title,
-        verdict.word,
-        format_number(verdict.mean, "+.4f"),
-        f"[{format_number(verdict.low, '+.4f')}, {format_number(verdict.high, '+.4f')}]",
-        f"{verdict.tolerance:g}",
-        str(verdict.n),
-        images_needed,
-    ]
 
 
 def _build_test_case(verdict: QuantityVerdict, *, has_failed: bool) -> ElementTree.Element:

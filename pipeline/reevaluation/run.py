@@ -1,11 +1,15 @@
 """The sequence of `pixel-quorum reevaluate`, for a baseline of either job."""
 
-from collections.abc import Mapping
-from contextlib import ExitStack
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, replace
+from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
+from ..analysis.report import Section
+from ..analysis.report.document import Document, Output, Text
+from ..analysis.report.templates import render_document
 from ..audits.repair.retests import Checkpoint, Reference, retest_checkpoint
 from ..audits.verdict.prediction_import import import_predictions
 from ..core.components import limits
@@ -13,6 +17,8 @@ from ..core.components.options import read_options
 from ..core.components.run_settings import EXECUTION_SETTINGS
 from ..core.components.user_code.functions import admit_stored_functions, iter_function_settings
 from ..core.storage import Storage
+from ..core.system.credentials import redact_secrets
+from ..core.system.fact_lines import print_facts, withhold_facts
 from ..core.system.hidden_settings import restore_settings
 from ..curves.rows import CURVES
 from ..curves.run import resolve_orders
@@ -22,10 +28,11 @@ from ..errors import UsageError
 from ..models.prediction_table import is_prediction_table
 from ..models.saved_program import PROGRAM_PLUGIN
 from ..runtime import tracking
-from ..runtime.completion import compute_missing_rows, report_row_counts
-from ..runtime.config.job_schemas import AUTO, CurvesConfig, ReevaluateConfig
+from ..runtime.completion import print_summary, report_row_counts
+from ..runtime.config import record_command
+from ..runtime.config.job_schemas import CurvesConfig, ReevaluateConfig
 from ..runtime.run.errors import translate_write_errors
-from ..runtime.run.session import RunSession
+from ..runtime.run.session import RunSession, run_study
 from ..runtime.run.stopping import listen_for_stop
 from .baseline_code import check_baseline_code
 from .baseline_settings import list_baseline_evaluations
@@ -36,11 +43,10 @@ from .baselines import (
 )
 from .checkpoint_model import match_baseline, override_model
 from .comparison import (
+    Check,
     CheckInputs,
-    RegressionCheckOptions,
     compare_with_baseline,
     compare_with_findings_baseline,
-    withdraw_previous_verdict,
 )
 from .corrected_baselines import (
     check_baseline_cells,
@@ -49,12 +55,14 @@ from .corrected_baselines import (
     check_baseline_ranking,
     check_findings_preprocessing,
 )
+from .history import HistoryRecord, add_to_history, build_history_record, read_history
 from .locations import advise_moved_images, enter_baseline_directory
 from .predictions import Predictions
 from .promotion import check_baseline_labels, check_run_is_finished
-from .result import RegressionCheckResult
-from .tolerances import AUTO_TOLERANCES, check_metric_tolerances
-from .verdicts import DecisionRule
+from .report import build_verdict_section, write_page
+from .result import RegressionCheckResult, save_untested_verdict
+from .tolerances import check_metric_tolerances, resolve_tolerances
+from .tracked_values import log_history
 
 IMAGE_LIST_FILE = "pinned.txt"
 
@@ -63,8 +71,9 @@ def check_checkpoint(settings: dict[str, Any]) -> RegressionCheckResult:
     """Compute a checkpoint's missing rows, compare them with the baseline, and print the result."""
     config = read_options(ReevaluateConfig, settings)
     with ExitStack() as stack:
+        facts = stack.enter_context(withhold_facts())  # They repeat those of the baseline.
         with translate_write_errors(config.out):
-            stack.enter_context(withdraw_previous_verdict(_build_check_options(config)))
+            stack.enter_context(_withdraw_previous_verdict(config))
         tracking.check_tracker_available(settings)
         baseline = load_baseline(
             config.baselines, config.baseline, CURVES, config.where, config.plugins
@@ -75,17 +84,65 @@ def check_checkpoint(settings: dict[str, Any]) -> RegressionCheckResult:
         if not baseline.promoted:
             check_run_is_finished(baseline)
         compare = _compare_curves if baseline.fingerprints else _compare_findings
-        result, is_new = compare(located, baseline)
+        check = compare(located, baseline)
+        check.document["facts"] = Text("\n".join(facts), Output.PAGE)
+        earlier = max(read_history(located["history"]), key=_get_latest_time, default=None)
+        history, is_new = _save_check(read_options(ReevaluateConfig, located), check)
     if is_new:
-        tracking.log_verdict(settings, result.to_dict(), result.format_summary())
-    print(result.to_text())
+        log_history(settings, history)
+    print(check.result.to_text(earlier))
     print(f"report: {config.out.rstrip('/')}/report/reevaluation.html")
-    return result
+    return check.result
 
 
-def _compare_curves(
-    settings: dict[str, Any], baseline: Baseline
-) -> tuple[RegressionCheckResult, bool]:
+def _get_latest_time(record: HistoryRecord) -> str:
+    return record.get("last", record["first"])
+
+
+def _save_check(config: ReevaluateConfig, check: Check) -> tuple[list[HistoryRecord], bool]:
+    """Write the verdict and the report, and add the check to the history, as `add_to_history`."""
+    result = check.result
+    # The two constants are part of every stored address, so a repeated check still finds its own.
+    rule = {"confidence": config.confidence, "power": config.power, "resamples": 2000, "seed": 0}
+    inputs = check.inputs | {"tolerance": resolve_tolerances(config.tolerance)[0], "rule": rule}
+    now = datetime.now(UTC).isoformat(timespec="seconds")
+    history, is_new = add_to_history(
+        config.history, build_history_record(inputs, result.to_dict(), now)
+    )
+    result.save(Storage(config.out))
+    section = build_verdict_section(result, history, check.document)
+    write_page(
+        config.out, section, f"Regression check against {result.baseline.name}", config.confidence
+    )
+    return history, is_new
+
+
+@contextmanager
+def _withdraw_previous_verdict(config: ReevaluateConfig) -> Iterator[None]:
+    """Keep the previous check's verdict from standing for a check that fails or is killed."""
+    run = Storage(config.out)
+
+    def withdraw(reason: str) -> None:
+        """Replace the verdict and the report, if there are any."""
+        if not run.fs.exists(run.path("verdict.json")):
+            return
+        save_untested_verdict(run, reason)
+        html = render_document(
+            Document(error=Text(reason, Output.PAGE, style="error")), "Not tested"
+        )
+        section = Section(html=html, models=[], datasets=[])
+        write_page(config.out, section, "Regression check", config.confidence)
+
+    withdraw("The latest check has not finished.")
+    try:
+        yield
+    except Exception as error:
+        with suppress(OSError):  # The first error is the one to report.
+            withdraw(redact_secrets(str(error) or repr(error)))
+        raise
+
+
+def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> Check:
     """Evaluate the checkpoint as the baseline was, repeat any findings, and compare the two."""
     config = read_options(ReevaluateConfig, settings)
     evaluation, *others = evaluations = list_checkpoint_evaluations(settings, baseline)
@@ -118,10 +175,8 @@ def _compare_curves(
     notes = [*model_notes, *check_baseline_code(baseline, evaluation), *notes]
     evaluation |= matched
     further = [resolve_orders(other | matched) for other in others]
-    # The baseline decides the settings that would shorten a check.
-    outcome = compute_missing_rows(
-        "curves", resolve_orders(evaluation), further_runs=further, advises=False
-    )
+    outcome = run_study("curves", resolve_orders(evaluation), record_command, further)
+    print_summary(outcome)
     report_row_counts(outcome)
     check_baseline_cells(baseline, outcome.scope.open(evaluation["out"], CURVES))
     retest = None
@@ -131,9 +186,7 @@ def _compare_curves(
     check_inputs = CheckInputs(
         before=before, dataset=dataset, reference=reference, retest=retest, notes=notes
     )
-    return compare_with_baseline(
-        _build_check_options(config), baseline, outcome.scope, check_inputs
-    )
+    return compare_with_baseline(config, baseline, outcome.scope, check_inputs)
 
 
 def _admit_baseline_functions(evaluations: list[dict[str, Any]], baseline: Baseline) -> None:
@@ -148,9 +201,7 @@ def _admit_baseline_functions(evaluations: list[dict[str, Any]], baseline: Basel
     admit_stored_functions(evaluations, baseline.open_rows(CURVES))
 
 
-def _compare_findings(
-    settings: dict[str, Any], baseline: Baseline
-) -> tuple[RegressionCheckResult, bool]:
+def _compare_findings(settings: dict[str, Any], baseline: Baseline) -> Check:
     """Compare the shortcuts and the predictions with those of a baseline that has no curves."""
     config = read_options(ReevaluateConfig, settings)
     reference = Reference.load(baseline.run, baseline.weights, config.plugins)
@@ -170,7 +221,7 @@ def _compare_findings(
         table = import_predictions(
             {**settings, "dataset": dataset, "model": model}, has_baseline=True
         )
-        print(table.reading, flush=True)
+        print_facts(table.reading)
         model, table_notes = table.model, table.warnings
         if table.images is not None:  # Leaving rows out must not give a regression the status 0.
             config = replace(config, strict=True)
@@ -190,7 +241,7 @@ def _compare_findings(
         retest=retest,
         notes=[*table_notes, *notes],
     )
-    return compare_with_findings_baseline(_build_check_options(config), baseline, check_inputs)
+    return compare_with_findings_baseline(config, baseline, check_inputs)
 
 
 def _retest(
@@ -237,27 +288,3 @@ def list_checkpoint_evaluations(
     for evaluation in evaluations:
         limits.check_limits(evaluation, schema=CurvesConfig)
     return evaluations
-
-
-def _build_check_options(config: ReevaluateConfig) -> RegressionCheckOptions:
-    """Select the settings that the comparison with the baseline needs."""
-    rule = DecisionRule(confidence=config.confidence, power=config.power)
-    tolerance = asdict(config.tolerance)
-    metric_tolerances = tolerance.pop("metrics")
-    return RegressionCheckOptions(
-        out=config.out,
-        history=config.history,
-        tolerance={
-            kind: AUTO_TOLERANCES[kind] if x == AUTO else x for kind, x in tolerance.items()
-        },
-        metric_tolerances=metric_tolerances,
-        defaults=[kind for kind, value in tolerance.items() if value == AUTO],
-        rule=rule,
-        strict=config.strict,
-        top=config.top,
-        box_field=config.boxes.field,
-        box_form=config.boxes.form,
-        gallery=config.gallery,
-        plugins=config.plugins,
-        threshold=config.threshold,
-    )

@@ -8,7 +8,7 @@ A broken checkpoint does not count, because a model that recognises nothing has 
 
 import shlex
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 
@@ -32,6 +32,7 @@ class ShortcutCheck:
 
     quantities: list[Quantity] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
 
 def check_shortcuts(
@@ -62,7 +63,7 @@ def check_shortcuts(
             now = checkpoint.outcomes[key].get(test, ())
             before = reference.checkpoint.outcomes.get(key, original).get(test, original[test])
             if len(now) != len(before):
-                check.notes.append(
+                check.warnings.append(
                     f"warning: {finding.id} was not tested, because its images have changed. Run "
                     f"`pixel-quorum findings out={shlex.quote(source.run.out)}` again."
                 )
@@ -74,8 +75,10 @@ def check_shortcuts(
                     before = weaker.outcomes[key][test]
                     against = f"the earlier checkpoint {weaker.model} ({weaker.weights})"
                     break
-            growth_n = _compute_effects(test, now) - _compute_effects(test, before)
-            check.quantities.append(_build_quantity(finding.id, test, growth_n, tolerance))
+            before_n, now_n = _compute_effects(test, before), _compute_effects(test, now)
+            quantity = _build_quantity(finding.id, test, now_n - before_n, tolerance)
+            gaps = float(before_n.mean()), float(now_n.mean())
+            check.quantities.append(replace(quantity, metric_values=gaps))
             (hits, control_hits), (old_hits, old_control_hits) = np.sum([now, before], axis=1)
             check.notes.append(
                 f"{finding.id}: When {describe_edit(finding, test)}, {hits} of {len(now)} images "

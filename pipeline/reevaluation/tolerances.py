@@ -6,11 +6,19 @@ from typing import Any
 import numpy as np
 
 from ..errors import UsageError
+from ..runtime.config.job_schemas import AUTO, ToleranceConfig
 from .series import Series
 
 AUTO_TOLERANCES = {"auc": 0.1, "orders": 0.9, "flips": 0.05, "moved": 0.05}
 """The value of `auto` for each setting. That of `orders` is a share of a random order's change."""
 SINGLE_CURVE_TOLERANCE = 0.05
+
+
+def resolve_tolerances(given: ToleranceConfig) -> tuple[dict[str, float | None], list[str]]:
+    """Return the tolerance of each kind, and the kinds that are `auto` and so have own rules."""
+    values = {kind: value for kind, value in vars(given).items() if kind != "metrics"}
+    defaults = [kind for kind, value in values.items() if value == AUTO]
+    return values | {kind: AUTO_TOLERANCES[kind] for kind in defaults}, defaults
 
 
 def measure_scale(series: Series, baseline_n: np.ndarray) -> float:

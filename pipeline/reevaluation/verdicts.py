@@ -103,7 +103,8 @@ class Quantity:
         unit_n: The unit of each image, or None if the images are independent.
         method: The method, for a quantity about explanations.
         measure: What such a quantity measures, as a phrase for people.
-        sign: For a method's metric, +1 if a higher value is better, and -1 if a lower value is.
+        sign: For a method's metric, +1 if a higher value is better, -1 if a lower value is, and 0
+            if the metric does not say. Its differences then count in either direction.
         fingerprint: The fingerprint of its rows in the baseline.
         has_margin: Whether it has a default tolerance, and so passes within `PASS_MARGIN`.
         doubt: Why even a significant loss may be harmless, which makes it inconclusive.

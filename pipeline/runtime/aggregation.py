@@ -101,7 +101,8 @@ def aggregate_and_report(
         tracking.log_aggregation(settings, summaries)
         for cell in scored_cells:
             numbers = {title: score.value for title, score in cell.scores.items()}
-            tracking.log_sweep_cell(settings, cell.options, numbers)
+            fingerprints = {score.fingerprint for score in cell.scores.values()}
+            tracking.log_sweep_cell(settings, cell.options, numbers, summaries, fingerprints)
     text = "\n\n".join(paragraphs)
     return "\n".join([text, *(note for note in notes if note not in text)]), report_path, summaries
 

@@ -1,6 +1,6 @@
 """Compute the missing rows of any study for a command, track the run, and print its outcome."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from shlex import quote
 from typing import TYPE_CHECKING, Any
@@ -29,21 +29,10 @@ def complete_study(study: str, settings: Mapping[str, Any]) -> Outcome:
     return outcome
 
 
-def compute_missing_rows(
-    study: str,
-    settings: Mapping[str, Any],
-    further_runs: Sequence[Mapping[str, Any]] = (),
-    *,
-    advises: bool = True,
-) -> Outcome:
-    """Compute the missing rows of a study, print a summary, and log the run to the tracker.
-
-    `run_study` describes the arguments and the outcome.
-    """
+def compute_missing_rows(study: str, settings: Mapping[str, Any]) -> Outcome:
+    """Do the same as `run_study`, print a summary, and log the run to the tracker."""
     with tracking.track_evaluation(settings) as log_outcome:
-        outcome = run_study(
-            study, settings, record=record_command, further_runs=further_runs, advises=advises
-        )
+        outcome = run_study(study, settings, record=record_command, advises=True)
         print_summary(outcome)
         log_outcome(outcome)
     return outcome

@@ -4,6 +4,7 @@ A block says which outputs show it, and its name is the stem of its files and it
 Each output renders the four kinds in one place:
 
 - `Document.to_text` lays out the terminal, and `Document.tables` are the files in `<out>/tables`.
+- `Document.to_markdown` is the Markdown file of a command that has one, such as `verdict.md`.
 - The macro `blocks` of `macros.html` shows blocks on the page.
 - `runtime/tracking/results.py` arranges them for W&B and TensorBoard.
 """
@@ -17,6 +18,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
 import numpy as np
 
+from ...core.system.markdown_text import escape_markdown
 from .grid import Grid, Plot, Series
 from .tables import Table, format_wide_table, wrap_text
 
@@ -34,6 +36,7 @@ class Output(Flag):
     NONE = 0
     TERMINAL = auto()
     FILES = auto()
+    MARKDOWN = auto()
     PAGE = auto()
     TRACKER = auto()
     PRIVATE_TRACKER = auto()
@@ -162,11 +165,13 @@ class Pictures(Block):
     Attributes:
         build: Takes a number of images, and draws their rows. A picture is a uint8 array of shape
             (H, W, 3), or a data URI if only the page shows it.
+        style: The CSS classes of the page's list.
     """
 
     kind = "pictures"
     build: Callable[[int], Iterable[Mapping[str, Any]]]
     outputs: Output = Output.TRACKER
+    style: str = "cards front"
 
 
 type AnyBlock = Text | TableBlock | Chart | Pictures
@@ -228,6 +233,16 @@ class Document(dict[str, AnyBlock | LazyBlocks]):
         """Lay out the terminal's texts and tables, with an empty line between them."""
         blocks = self.select(Output.TERMINAL, pattern).values()
         return "\n\n".join(x.to_text() for x in blocks if isinstance(x, Text | TableBlock))
+
+    def to_markdown(self) -> str:
+        """Lay out the texts and tables of a Markdown file. Each line of a text is a list item."""
+        parts = []
+        for block in self.select(Output.MARKDOWN).values():
+            if isinstance(block, Text):
+                parts.append("".join(f"- {escape_markdown(x)}\n" for x in block.text.split("\n")))
+            elif isinstance(block, TableBlock):
+                parts.append(block.table.to_markdown())
+        return "\n".join(parts)
 
 
 def build_record_block(

@@ -131,6 +131,7 @@ class RepairResult:
         fit: The kind of fit that cross-validation chose, `biases`, `balanced` or `invariant`.
         fingerprint: A hash of everything that determines the outcome.
         model: The name of the original model.
+        original_weights: The hash of its weights. It is empty in the results of earlier releases.
         dataset: The name of the dataset.
         findings: The IDs of the findings that were chosen for the repair.
         directory: The directory that holds repair.json, the report and the weights.
@@ -159,6 +160,7 @@ class RepairResult:
     directory: str
     summary: Sequence[str]
     decision: Literal["accepted", "refused", "undecided"] | None = None
+    original_weights: str = ""
     images_needed: int | None = None
     mistakes: Mapping[str, int] = field(default_factory=dict)
     fit: str | None = None

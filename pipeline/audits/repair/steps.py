@@ -124,6 +124,7 @@ def repair_model(
         status="refused",
         fingerprint=fingerprint,
         model=model.name,
+        original_weights=source.weights_hash[:8],
         dataset=source.stored.evidence["dataset"][0].as_py(),
         findings=sorted(set(options.findings)),
         directory=directory.location().rstrip("/"),

@@ -1,10 +1,28 @@
 """Lay out the facts with which a command begins, so that its assumptions stand out."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 
 from .credentials import redact_secrets
 
 ASSUMED = "ASSUMED"
+_withheld: ContextVar[list[str] | None] = ContextVar("withheld_facts", default=None)
+
+
+def print_facts(text: str) -> None:
+    """Say how a command has read its inputs, unless `withhold_facts` is in effect."""
+    if (withheld := _withheld.get()) is None:
+        print(text, flush=True)
+    elif text not in withheld:
+        withheld.append(text)
+
+
+@contextmanager
+def withhold_facts() -> Iterator[list[str]]:
+    """Yield a list that receives the facts of a block, for a command that repeats known ones."""
+    with _withheld.set(withheld := []):
+        yield withheld
 
 
 def format_assumption(advice: str) -> str:

@@ -1,212 +1,196 @@
-"""Summarise the drift of two runs over all images, and check it against thresholds."""
+"""Summarise the drift of two runs over all images, and check it against thresholds.
+
+An *agreement* is one row of `drift.csv`, for one game, method, objective and metric. It has the
+`GROUP_COLUMNS`, the mean of each of the `SIMILARITIES`, and these columns:
+
+n               The number of images that both runs contain.
+value           With `against_value`, the mean of each run on the images that have both values.
+difference      The mean paired difference, with its confidence interval from `low` to `high`.
+largest         The largest absolute difference of an image.
+loss            The mean difference, signed so that larger is worse, or NaN without a direction.
+auc_difference  The mean paired difference of `auc_probability`.
+flips           The fraction of images whose prediction changed.
+wrong, right    The numbers of labelled images that only `against` or only `out` gets right.
+"""
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
-from ...analysis.report.tables import Record, Table, format_number
-from ...analysis.statistics.groups import split_by_group
+from ...analysis.report.document import Document, Output, TableBlock, Text
+from ...analysis.report.tables import Table, format_mean, format_number
 from ...analysis.statistics.intervals import compute_difference_interval
 from ...analysis.statistics.value_ranges import get_difference_range, get_value_range
 from ...core.storage import Storage, parts
-from ...core.storage.parts import to_float_array
-from ...studies.base.titles import GroupKey
+from ...errors import UsageError
 from ..analysis.magnitudes import read_magnitudes_note
-from .drift import VARIABLE_COLUMNS
+from .drift import VARIABLE_COLUMNS, DriftScores, average_sides
 from .matching import GAME_COLUMNS, MatchedRows
+from .names import DriftNames
 
+Agreement = dict[str, Any]
 GAME_LABEL_COLUMNS = tuple(column for column in GAME_COLUMNS if column != "n_players")
 LABEL_COLUMNS = (*GAME_LABEL_COLUMNS, *(f"against_{column}" for column in VARIABLE_COLUMNS))
 GROUP_COLUMNS = (*LABEL_COLUMNS, "method", "objective", "measure")
-SIMILARITY_HEADERS = {
+METRIC_COLUMNS = ("judge", "curve_masking", "against_curve_masking")
+ORDER_HEADINGS = {
     "same_order": "same order",
     "same_picks": "same picks",
     "parting": "common prefix",
     "overlap": "overlap",
-    "iou": "IoU",
     "spearman": "Spearman",
     "kendall": "Kendall",
 }
-"""The drift columns that measure the similarity of orders, and their titles in the table."""
-LOWER_BOUNDED_STATISTICS = ("same_order", "same_picks", "overlap", "iou", "spearman", "kendall")
-"""The statistics whose threshold is a minimum. All other thresholds are maxima."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class Agreement:
-    """How well two runs agree for one game, method and objective.
-
-    The field names are columns of `drift.csv`. A mean is NaN if no image has a value for it.
-
-    Attributes:
-        labels: The columns of the game, and the `against_` columns of the second run.
-        measure: The name of the metric's value, such as "auc_probability".
-        n: The number of images that both runs contain.
-        similarities: The mean of each column of `SIMILARITY_HEADERS`.
-        difference: The mean paired difference of the metric.
-        low: With `high`, the confidence interval of `difference`.
-        largest: The largest absolute difference of an image.
-        loss: The mean difference, signed so that larger is worse. It is NaN if the metric has no
-            better direction.
-        auc_difference: The mean paired difference of `auc_probability`.
-        flips: The fraction of images whose prediction changed.
-        wrong: The number of labelled images that only the `against` run classifies correctly.
-        right: The number of labelled images that only the `out` run classifies correctly.
-    """
-
-    labels: Mapping[str, str | None]
-    method: str
-    objective: str
-    measure: str
-    n: int
-    similarities: Mapping[str, float]
-    difference: float
-    low: float
-    high: float
-    largest: float
-    loss: float
-    auc_difference: float
-    flips: float
-    wrong: int
-    right: int
-
-    @property
-    def key(self) -> GroupKey:
-        """The values of `GROUP_COLUMNS`."""
-        own = {"method": self.method, "objective": self.objective, "measure": self.measure}
-        return {**self.labels, **own}
-
-    def format_difference(self) -> str:
-        """Format the mean difference with its interval, or return a dash without one."""
-        if math.isnan(self.difference):
-            return "-"
-        low, high = (format_number(bound, "+.2e") for bound in (self.low, self.high))
-        return f"{self.difference:+.2e} [{low}, {high}]"
+SIMILARITIES = (*ORDER_HEADINGS, "iou")
+"""Their thresholds are minima. The IoU ends at the flip of a curve, so it belongs to a metric."""
+HASH_LENGTH = 8
+_Line = tuple[tuple[str, ...], str, tuple[str, ...]]
+"""One table row: its label texts, its objective and its formatted numbers."""
 
 
 def summarize_agreement(drift: pa.Table, *, confidence: float) -> list[Agreement]:
-    """Average the drift over images, separately for each game, method, objective and metric.
+    """Average the drift over images. The result is sorted by labels, method and objective."""
+    scores = DriftScores(drift, GROUP_COLUMNS)
+    columns = {"loss": "loss", "auc_difference": "auc_difference", "flips": "flipped"}
+    columns |= {name: name for name in SIMILARITIES}
+    means = {name: scores.align(column).means for name, column in columns.items()}
+    agreements = []
+    for group in sorted(scores.pairs, key=lambda x: (str(x[:-3]), *x[-3:-1])):
+        agreement = dict(zip(GROUP_COLUMNS, group, strict=True))
+        difference_n = scores["difference"][group]
+        difference_n = difference_n[np.isfinite(difference_n)]
+        within = get_difference_range(get_value_range(agreement["measure"] or ""))
+        low, high = compute_difference_interval(difference_n, confidence=confidence, within=within)
+        gain_n = scores["correct"][group] - scores["against_correct"][group]
+        sides = average_sides(scores["against_value"][group], scores["value"][group])
+        agreement |= {
+            "measure": agreement["measure"] or "-",
+            "n": len(scores.pairs[group]),
+            "difference": scores["difference"].means[group],
+            "low": low,
+            "high": high,
+            "largest": float(np.abs(difference_n).max()) if len(difference_n) else math.nan,
+            "wrong": int((gain_n < 0).sum()),
+            "right": int((gain_n > 0).sum()),
+        }
+        agreement |= {name: mean_by_group[group] for name, mean_by_group in means.items()}
+        agreement["against_value"], agreement["value"] = sides or (math.nan, math.nan)
+        agreements.append(agreement)
+    return agreements
 
-    The summaries are sorted by labels, method and objective.
+
+def build_agreement_blocks(
+    agreements: Sequence[Agreement], names: DriftNames, run_names: tuple[str, str], outputs: Output
+) -> Document:
+    """Return the differences of each metric, and the similarities of each method's orders.
+
+    A label has a column if it differs between the rows. If it differs only between the runs, the
+    title of the first table states it. `run_names` lists `out` before `against`.
     """
-    agreements = [
-        _summarize_group(group, rows, confidence)
-        for group, rows in iter_groups(drift, GROUP_COLUMNS)
-    ]
-    return sorted(agreements, key=lambda item: (str(item.labels), item.method, item.objective))
-
-
-def iter_groups(drift: pa.Table, columns: Sequence[str]) -> Iterator[tuple[GroupKey, pa.Table]]:
-    """Yield each combination of values in `columns` with its rows. Null counts as a value."""
-    groups, group_R = parts.find_distinct_rows(drift, columns)
-    for index, rows in enumerate(split_by_group(group_R, len(groups))):
-        span = slice(rows[0], rows[-1] + 1)  # Most groups are contiguous, and then need no copy.
-        is_own = group_R[span] == index
-        group = dict(zip(columns, groups[index], strict=True))
-        yield group, drift[span] if is_own.all() else drift[span].filter(is_own)
-
-
-def _summarize_group(group: GroupKey, rows: pa.Table, confidence: float) -> Agreement:
-    """Summarise the drift rows of one game, method, objective and metric."""
-    differences = to_float_array(rows["difference"])
-    differences = differences[np.isfinite(differences)]
-    possible_range = get_difference_range(get_value_range(group["measure"] or ""))
-    low, high = compute_difference_interval(
-        differences, confidence=confidence, within=possible_range
+    labels = _select_informative_labels(agreements)
+    varying = [label for label in labels if len({own[label] for own in agreements}) > 1]
+    constants = "; ".join(
+        f"{label.replace('_', ' ')}: {_format_label(agreements[0], label, names)}"
+        for label in labels
+        if label not in varying
     )
-    return Agreement(
-        labels={name: group[name] for name in LABEL_COLUMNS},
-        method=group["method"],
-        objective=group["objective"],
-        measure=group["measure"] or "-",
-        n=len(rows),
-        similarities={name: _compute_mean(rows[name]) for name in SIMILARITY_HEADERS},
-        difference=_compute_mean(rows["difference"]),
-        low=low,
-        high=high,
-        largest=float(np.abs(differences).max()) if len(differences) else math.nan,
-        loss=_compute_mean(rows["loss"]),
-        auc_difference=_compute_mean(rows["auc_difference"]),
-        flips=_compute_mean(rows["flipped"]),
-        wrong=_count_only_in_first(rows["against_correct"], rows["correct"]),
-        right=_count_only_in_first(rows["correct"], rows["against_correct"]),
-    )
+    title = "Differences of the metrics" + f" ({constants})" * bool(constants)
+    tables = {
+        "drift/metrics": _build_difference_table(agreements, varying, names, run_names, title),
+        "drift/orders": _build_order_table(agreements, varying, names),
+    }
+    return Document({name: TableBlock(x, outputs, heading=x.title) for name, x in tables.items()})
 
 
-def _compute_mean(column: pa.ChunkedArray) -> float:
-    """Return the mean of a column's finite values, or NaN if it has none."""
-    values = to_float_array(column)
-    finite_values = values[np.isfinite(values)]
-    return float(finite_values.mean()) if len(finite_values) else math.nan
+def _select_informative_labels(agreements: Sequence[Agreement]) -> list[str]:
+    """Return the labels that differ between agreements, and both labels where the runs differ.
 
-
-def _count_only_in_first(first: pa.ChunkedArray, second: pa.ChunkedArray) -> int:
-    """Count the rows in which the first column is true and the second is false."""
-    return int(pc.sum(pc.and_(first, pc.invert(second)).drop_null()).as_py() or 0)
-
-
-def build_agreement_table(agreements: Sequence[Agreement]) -> Table:
-    """Format the summaries for the terminal and the files, under the names of the settings.
-
-    A label has a column only if it differs between the rows or between the runs, but the records
-    for the CSV file have all labels.
+    The title of a metric tells metrics and maskings apart, except for those of the two runs.
     """
-    labels = select_informative_labels(agreements)
-    headers = [
-        *("method", "objective"),
-        *(label.replace("_", " ") for label in labels),
-        *("images", "measure", "difference", "largest"),
-        *SIMILARITY_HEADERS.values(),
-        *("flips", "now wrong/right"),
-    ]
-    rows = [_format_cells(agreement, labels) for agreement in agreements]
-    return Table(headers, rows, records=list(map(_to_record, agreements)))
-
-
-def _format_cells(agreement: Agreement, labels: Sequence[str]) -> list[str]:
-    """Format one row of the agreement table, with a cell for each of `labels`."""
-    return [
-        agreement.method,
-        agreement.objective,
-        *(str(agreement.labels[label] or "-") for label in labels),
-        str(agreement.n),
-        agreement.measure,
-        agreement.format_difference(),
-        format_number(agreement.largest, ".2e"),
-        *(format_number(agreement.similarities[name], ".3f") for name in SIMILARITY_HEADERS),
-        format_number(agreement.flips, ".3f"),
-        f"{agreement.wrong}/{agreement.right}",
-    ]
-
-
-def _to_record(agreement: Agreement) -> Record:
-    """Flatten a summary into one row of `drift.csv`."""
-    record = {**agreement.labels, **vars(agreement), **agreement.similarities}
-    del record["labels"], record["similarities"]
-    return record
-
-
-def select_informative_labels(agreements: Sequence[Agreement]) -> list[str]:
-    """Return the labels that differ between summaries, and both labels where the runs differ."""
     labels = [
         label
         for label in GAME_LABEL_COLUMNS
-        if len({agreement.labels[label] for agreement in agreements}) > 1
+        if label not in METRIC_COLUMNS and len({own[label] for own in agreements}) > 1
     ]
     for column in VARIABLE_COLUMNS:
-        against_column = f"against_{column}"
-        # `method` is the only variable column that is not a label. It always has a table column.
-        runs_differ = any(
-            agreement.labels[against_column] != agreement.labels.get(column, agreement.method)
-            for agreement in agreements
-        )
-        if runs_differ:
-            labels += [column, against_column] if column in LABEL_COLUMNS else [against_column]
-    return list(dict.fromkeys(labels))
+        if any(own[f"against_{column}"] != own[column] for own in agreements):
+            labels += [column, f"against_{column}"]
+    return [label for label in dict.fromkeys(labels) if label != "method"]
+
+
+def _build_difference_table(
+    agreements: Sequence[Agreement],
+    labels: Sequence[str],
+    names: DriftNames,
+    run_names: tuple[str, str],
+    title: str,
+) -> Table:
+    has_iou = any(not math.isnan(own["iou"]) for own in agreements)
+    lines: list[_Line] = []
+    for own in agreements:
+        means = (format_mean(own[side], math.nan, math.nan) for side in ("against_value", "value"))
+        cells = [str(own["n"]), *means, _format_difference(own)]
+        cells += [
+            format_number(own["largest"], ".2e"),
+            *[format_number(own["iou"], ".3f")] * has_iou,
+        ]
+        row_names = (names.get_title(own), *_name_method(own, labels, names))
+        lines.append((row_names, own["objective"], tuple(cells)))
+    heads = ["metric", *_list_name_heads(labels), "images", *run_names[::-1]]
+    heads += ["difference", "largest", *["IoU"] * has_iou]
+    return Table(heads, _merge_objectives(lines, method_column=1), title)
+
+
+def _build_order_table(
+    agreements: Sequence[Agreement], labels: Sequence[str], names: DriftNames
+) -> Table:
+    labels = [label for label in labels if label not in METRIC_COLUMNS]
+    # All metrics score the same orders, which are shown once, for the most images.
+    fullest: dict[tuple[tuple[str, ...], str], tuple[str, ...]] = {}
+    for own in sorted(agreements, key=lambda own: -own["n"]):
+        means = (format_number(own[name], ".3f") for name in (*ORDER_HEADINGS, "flips"))
+        cells = (*means, f"{own['wrong']}/{own['right']}")
+        fullest.setdefault((_name_method(own, labels, names), own["objective"]), cells)
+    heads = [*_list_name_heads(labels), *ORDER_HEADINGS.values(), "flips", "now wrong/right"]
+    rows = _merge_objectives([(*key, cells) for key, cells in fullest.items()], method_column=0)
+    title = "Similarities of the orders (1 means identical), and changes of the prediction"
+    return Table(heads, rows, title)
+
+
+def _merge_objectives(lines: Sequence[_Line], method_column: int) -> list[list[str]]:
+    """Merge a method's insertion and deletion rows if they are equal, or else label both."""
+    objectives_by_names: dict[tuple[str, ...], dict[tuple[str, ...], str]] = {}
+    for names, objective, cells in sorted(lines):
+        objectives_by_names.setdefault(names, {}).setdefault(cells, objective)
+    rows = []
+    for names, objectives in objectives_by_names.items():
+        for cells, objective in objectives.items():
+            rows.append([*names, *cells])
+            rows[-1][method_column] += f", {objective} order" * (len(objectives) > 1)
+    return rows
+
+
+def _format_difference(agreement: Agreement) -> str:
+    mean, low, high = (format_number(agreement[x], "+.2e") for x in ("difference", "low", "high"))
+    return mean if mean == "-" else f"{mean} [{low}, {high}]"
+
+
+def _list_name_heads(labels: Sequence[str]) -> list[str]:
+    return [label.replace("_", " ") for label in ("method", *labels)]
+
+
+def _name_method(agreement: Agreement, labels: Sequence[str], names: DriftNames) -> tuple[str, ...]:
+    return tuple(_format_label(agreement, label, names) for label in ("method", *labels))
+
+
+def _format_label(agreement: Agreement, label: str, names: DriftNames) -> str:
+    value = agreement[label] or "-"
+    if label.endswith("method"):
+        return names.styles.format_title(value)
+    return value[:HASH_LENGTH] if label.endswith("weights") else value
 
 
 def list_marked_differences(pairs: MatchedRows, drift: pa.Table) -> str:
@@ -221,13 +205,14 @@ def list_marked_differences(pairs: MatchedRows, drift: pa.Table) -> str:
 
 
 def save_comparison(
-    run: Storage, drift: pa.Table, agreements: Sequence[Agreement], note: str = ""
+    run: Storage, drift: pa.Table, agreements: Sequence[Agreement], names: DriftNames, note: str
 ) -> None:
     """Write `drift.parquet`, `drift.csv` and `drift.md`, replacing any earlier comparison."""
-    table = replace(build_agreement_table(agreements), note=note)
+    document = build_agreement_blocks(agreements, names, ("out", "against"), Output.MARKDOWN)
+    document["note"] = Text(note, Output.MARKDOWN)
     run.write(run.path("drift.parquet"), parts.serialize_table(drift))
-    run.write(run.path("drift.csv"), table.to_csv().encode())
-    run.write(run.path("drift.md"), table.to_markdown().encode())
+    run.write(run.path("drift.csv"), Table((), (), records=agreements).to_csv().encode())
+    run.write(run.path("drift.md"), document.to_markdown().encode())
 
 
 def list_exceeded_thresholds(
@@ -235,26 +220,24 @@ def list_exceeded_thresholds(
 ) -> list[str]:
     """Return one line for each violation of the thresholds of `fail_if`.
 
-    The thresholds are minima for `LOWER_BOUNDED_STATISTICS`, and maxima for `flips`, `loss` and
-    `change` (the absolute mean difference). None disables a threshold, and NaN violates nothing.
+    The thresholds are minima for `SIMILARITIES`, and maxima for `flips`, `loss` and `change` (the
+    absolute mean difference). None disables a threshold, and NaN violates nothing. A threshold on
+    the loss of a metric without a direction raises `UsageError`.
     """
+    limits = {name: threshold for name, threshold in thresholds.items() if threshold is not None}
     violations = []
-    for agreement in agreements:
-        statistics = {
-            **agreement.similarities,
-            "flips": agreement.flips,
-            "loss": agreement.loss,
-            "change": abs(agreement.difference),
-        }
-        for name, threshold in thresholds.items():
-            if threshold is None:
-                continue
-            value = statistics[name]
-            is_minimum = name in LOWER_BOUNDED_STATISTICS
-            is_violated = value < threshold if is_minimum else value > threshold
-            if is_violated:
+    for own in agreements:
+        if "loss" in limits and math.isnan(own["loss"]) and not math.isnan(own["difference"]):
+            raise UsageError(
+                f"fail_if.loss: The metric {own['measure']} does not say whether more is better. "
+                "Declare its `more_is_better` and repeat both runs, or set fail_if.change instead."
+            )
+        for name, limit in limits.items():
+            value = abs(own["difference"]) if name == "change" else own[name]
+            is_minimum = name in SIMILARITIES
+            if value < limit if is_minimum else value > limit:
                 violations.append(
-                    f"{agreement.method}, {agreement.objective}: {name} {value:.4g} "
-                    f"{'<' if is_minimum else '>'} {threshold:g} (fail_if.{name})"
+                    f"{own['method']}, {own['objective']}: {name} {value:.4g} "
+                    f"{'<' if is_minimum else '>'} {limit:g} (fail_if.{name})"
                 )
     return violations

@@ -1,23 +1,28 @@
 """Compute what changed between the two rows of each matched pair.
 
 `difference` is always the value of the `out` run minus the value of the `against` run. `loss` is
-the same number with its sign chosen so that larger is worse. `flipped` says that the prediction has
-changed. `OrderSimilarity` explains the columns that compare orders, and `iou` is the intersection
+the same number with its sign chosen so that larger is worse, and is null for a metric without a
+direction. `flipped` says that the prediction has changed.
+
+`OrderSimilarity` explains the columns that compare orders, and `iou` is the intersection
 over union of the regions that the orders take up to their flips. `inside` is the fraction of a
 heatmap's positive values inside the object's boxes, and `moved` is how far it has fallen.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from functools import cache
 from itertools import pairwise
-from typing import Any, NamedTuple, TypedDict
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ...analysis.statistics.groups import split_by_group
 from ...analysis.statistics.pooled_ratios import pool_values
+from ...analysis.statistics.score_array import ScoreArray
 from ...analysis.statistics.stored_rows import MAX_THREADS
+from ...analysis.statistics.units import Units
 from ...attribution.metrics.direction import get_direction_sign
 from ...core.storage.parts import dictionary_encode, find_distinct_rows, to_float_array
 from ...core.system.allocation import count_usable_cores
@@ -75,30 +80,56 @@ ROUNDING_SHARE = 1e-4
 AUC_DIFFERENCE_COLUMNS = {"auc_probability": "auc_difference", "auc_top1": "auc_top1_difference"}
 
 
-class DisplayedDrift(TypedDict):
-    """The columns that are needed to rank a row by its drift and to show it in the report."""
-
-    shard: str
-    key: str
-    method: str
-    objective: str
-    fingerprint: str
-    against_fingerprint: str
-    players: str | None
-    curve_masking: str | None
-    judge: str | None
-    measure: str | None
-    value: float | None
-    difference: float | None
-    iou: float | None
-    same_picks: float
-    flipped: bool | None
-    prediction: int | None
-    against_prediction: int | None
-
-
-DriftedImage = tuple[tuple[str, str], list[DisplayedDrift]]
+DriftRow = dict[str, Any]
+DriftedImage = tuple[tuple[str, str], list[DriftRow]]
 """The (shard, key) of an image and its drift rows, the most drifted row first."""
+
+
+class DriftScores:
+    """The drift as arrays of scores. `scores[column][group]` has a value or NaN for each image.
+
+    Args:
+        drift: The result of `compute_drift`.
+        columns: The columns whose values are the label of a group.
+        units: Which images are not independent.
+        further_groups: Labels that get a group even if they have no pairs.
+
+    Attributes:
+        pairs: The rows of `drift` in each group.
+    """
+
+    def __init__(
+        self,
+        drift: pa.Table,
+        columns: Sequence[str],
+        units: Units | None = None,
+        further_groups: Iterable[tuple[Any, ...]] = (),
+    ):
+        groups, group_P = find_distinct_rows(drift, columns)
+        self.drift = drift
+        self.pairs = dict(zip(groups, split_by_group(group_P, len(groups)), strict=False))
+        for group in further_groups:
+            self.pairs.setdefault(group, np.zeros(0, int))
+        images, self._image_P = find_distinct_rows(drift, IMAGE_COLUMNS)
+        self._unit_P = units.number_images(images)[self._image_P] if units else self._image_P
+        self._arrays: dict[str, ScoreArray] = {}
+
+    def __getitem__(self, column: str) -> ScoreArray:
+        if column not in self._arrays:
+            self._arrays[column] = self.align(column)
+        return self._arrays[column]
+
+    def align(self, column: str) -> ScoreArray:
+        """Return the array of a column without keeping it."""
+        value_P = to_float_array(self.drift[column])
+        return ScoreArray.from_rows(self.pairs, value_P, self._image_P, self._unit_P)
+
+
+def average_sides(before_n: np.ndarray, now_n: np.ndarray) -> tuple[float, float] | None:
+    """Return both means over the images that have both values, or None if there are none."""
+    if not (is_known_n := np.isfinite(now_n - before_n)).any():
+        return None
+    return float(before_n[is_known_n].mean()), float(now_n[is_known_n].mean())
 
 
 def compute_drift(pairs: MatchedRows, top: float) -> pa.Table:
@@ -135,9 +166,8 @@ def find_most_drifted_images(drift: pa.Table, limit: int) -> list[DriftedImage]:
     the flip, and then by the smaller fraction of equal picks.
     """
     images, image_R, ranked = _rank_changed_images(drift)
-    rows_by_image: dict[Any, list[DisplayedDrift]] = {images[x]: [] for x in ranked[:limit]}
-    rows = drift.select(list(DisplayedDrift.__annotations__))
-    rows = rows.filter(np.isin(image_R, ranked[:limit]))
+    rows_by_image: dict[Any, list[DriftRow]] = {images[x]: [] for x in ranked[:limit]}
+    rows = drift.filter(np.isin(image_R, ranked[:limit]))
     for row in rows.take(np.lexsort(-_measure_drift(rows)[::-1])).to_pylist():
         rows_by_image[row["shard"], row["key"]].append(row)
     return list(rows_by_image.items())
@@ -240,7 +270,8 @@ def _compare_blocks(run: _Block, against: _Block, top: float) -> dict[str, Any]:
         sign = get_direction_sign(
             metric.function_measure or measure, run.objective, metric.directions
         )
-        columns["loss"] = 0.0 - sign * columns["difference"]  # Subtracting from 0.0 avoids -0.0.
+        # Subtracting from 0.0 avoids -0.0.
+        columns["loss"] = 0.0 - (sign or np.nan) * columns["difference"]
 
     for auc, difference in AUC_DIFFERENCE_COLUMNS.items():
         columns[difference] = to_float_array(run.rows[auc]) - to_float_array(against.rows[auc])

@@ -7,7 +7,6 @@ distinguishes them. Rows without a partner are counted.
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import compress
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -20,10 +19,8 @@ from ...core.storage import RunDir
 from ...core.storage.parts import find_distinct_rows, mark_value
 from ...core.system.counts import format_count, format_subject, join_words
 from ...data.content import (
-    HEATMAP_INPUT_PREFIX,
     have_different_inputs,
     keep_data_inputs,
-    list_heatmap_hashes,
 )
 from ...data.description import join_examples
 from ...errors import UsageError
@@ -189,34 +186,10 @@ class MatchedRows:
         counts = _count_methods(rows) - _count_methods(rows.take(self.against_indices_P))
         return {method: counts[method] for method in sorted(against.methods)}
 
-    def drop_reused_heatmaps(self) -> tuple[MatchedRows, list[str]]:
-        """Drop the pairs whose heatmap file is the same for other weights, and say so.
-
-        Such a pair would show no drift whatever the weights do. `UsageError` is raised if no other
-        pair is left.
-        """
-        indices = self.indices_P, self.against_indices_P
-        contents, content_R = find_distinct_rows(self.sides[0].rows, ["content"])
-        has_heatmaps = np.array([HEATMAP_INPUT_PREFIX in (text or "") for (text,) in contents])
-        if not has_heatmaps[content_R[self.indices_P]].any():
-            return self, []
-        pairs, pair_P = find_distinct_pairs(self.sides, indices, ["weights", "content", "method"])
-        is_reused = [
-            None not in (weights, other_weights)
-            and weights != other_weights
-            and HEATMAP_INPUT_PREFIX in (content or "")
-            and list_heatmap_hashes(content) == list_heatmap_hashes(other_content)
-            for (weights, content, _), (other_weights, other_content, _) in pairs
-        ]
-        notes = [
-            f"{method} is not compared where both models have read the same stored heatmaps. Write "
-            "them again for each checkpoint."
-            for method in sorted({method for (*_, method), _ in compress(pairs, is_reused)})
-        ]
-        if not (kept_P := ~np.array(is_reused)[pair_P]).any():
-            raise UsageError(" ".join(notes))
-        kept = replace(self, indices_P=indices[0][kept_P], against_indices_P=indices[1][kept_P])
-        return kept, notes
+    def select(self, is_kept_P: np.ndarray) -> MatchedRows:
+        """Keep the marked pairs."""
+        indices_P, against_P = self.indices_P[is_kept_P], self.against_indices_P[is_kept_P]
+        return replace(self, indices_P=indices_P, against_indices_P=against_P)
 
 
 def find_distinct_pairs(

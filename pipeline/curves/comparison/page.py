@@ -1,160 +1,139 @@
-"""The report section of a comparison: the agreement tables and the images that drifted most."""
+"""Show two runs side by side: their agreement, and the images that drifted most."""
 
-from collections.abc import Iterator, Sequence
-from pathlib import Path
-from typing import Literal
+from collections.abc import Sequence
 
 import pyarrow as pa
 
-from ...analysis.report import GroupName, Section, encoding
+from ...analysis.report import GroupName, encoding
+from ...analysis.report.document import Document, Output, Pictures, Text
 from ...analysis.report.gallery import DrawItems
-from ...analysis.report.image_reader import GalleryRow
-from ...analysis.report.method_styles import MethodStyles
-from ...analysis.report.templates import render_template
 from ...core.storage import RunDir
 from ...core.system.credentials import redact_secrets
 from ..report.gallery_tiles import OrderGallery
-from .agreement import Agreement
-from .drift import DisplayedDrift, DriftedImage, count_changed_images, find_most_drifted_images
+from ..report.image_figure import build_panels
+from .agreement import Agreement, build_agreement_blocks
+from .drift import DriftedImage, DriftRow, count_changed_images, find_most_drifted_images
+from .matching import MatchedRows
 from .names import DriftNames
-from .tables import build_report_tables
 
 MAX_ROWS_PER_IMAGE = 3
 """The number of an image's most drifted rows that are drawn."""
+RUN_NAMES = ("out", "against")
+Drawing = tuple[list[dict[str, str]], Sequence[str]]
+"""The tiles of the plain image and of a row's order, and any error messages."""
 
 
-def build_comparison_section(
-    runs: tuple[RunDir, RunDir],
+def build_comparison_document(
+    pairs: MatchedRows,
     drift: pa.Table,
     agreements: Sequence[Agreement],
-    *,
-    drift_names: DriftNames,
-    names: tuple[str, str],
-    draw: DrawItems,
+    names: DriftNames,
+    notes: Sequence[str],
     gallery: int,
-    plugins: Sequence[str],
-    notes: Sequence[str] = (),
-) -> Section:
-    """Render the agreement of two runs and their most drifted images as a report section.
-
-    `runs` and `names` list `out` before `against`. At most `gallery` images are shown. `draw`
-    yields the plain image and then each row's order, with "picture_HWC", "title" and "caption".
-    """
+) -> Document:
+    """Return the result of `compare`, with at most `gallery` images."""
+    out, against = redact_secrets([side.run.out for side in pairs.sides])
+    legend = (
+        f"“out” is {out}, and “against” is {against}. A difference is “out” minus “against”, "
+        "paired by image, with its confidence interval. Overlap compares the top regions, and IoU "
+        "compares the regions up to the flip."
+    )
+    n_images = len(drift.group_by(["shard", "key"]).aggregate([]))
+    changes = (
+        f"{count_changed_images(drift)} of {n_images} images changed by more than a rounding "
+        "error. The images with the largest difference in any row come first. A region is brighter "
+        "the earlier it was picked, and the regions after the flip are dark."
+    )
+    warnings = "\n".join(note for note in notes if note.startswith("warning"))
+    remarks = "\n".join(note for note in notes if not note.startswith("warning"))
     changed_images = find_most_drifted_images(drift, gallery)
-    comparisons = iter_image_comparisons(runs, changed_images, drift_names, names, draw, plugins)
-    html = render_template(
-        Path(__file__).with_name("section.html"),
-        names=names,
-        directories=redact_secrets([run.out for run in runs]),
-        tables=build_report_tables(agreements, drift_names),
-        notes=notes,
-        n_changed_images=count_changed_images(drift),
-        n_images=len(drift.group_by(["shard", "key"]).aggregate([])),
-        comparisons=list(comparisons),
+    return Document(
+        warnings=Text(warnings, Output.SCREENS, style="error", is_wrapped=False),
+        legend=Text(legend, Output.PAGE, style="quiet"),
+        **build_agreement_blocks(agreements, names, RUN_NAMES, Output.SCREENS),
+        remarks=Text(remarks, Output.SCREENS, is_wrapped=False),
+        changes=Text(changes, Output.PAGE, style="quiet", heading="Images that drifted most"),
+        **draw_changed_images(pairs, changed_images, names, RUN_NAMES, build_panels),
     )
-    models = dict.fromkeys(
-        str(agreement.labels[column])
-        for agreement in agreements
-        for column in ("model", "against_model")
-    )
-    datasets = dict.fromkeys(str(agreement.labels["dataset"]) for agreement in agreements)
-    return Section(html=html, models=list(models), datasets=list(datasets))
 
 
-def iter_image_comparisons(
-    runs: tuple[RunDir, RunDir],
+def draw_changed_images(
+    pairs: MatchedRows,
     images: Sequence[DriftedImage],
-    drift_names: DriftNames,
-    names: tuple[str, str],
+    names: DriftNames,
+    run_names: tuple[str, str],
+    draw: DrawItems,
+) -> Document:
+    """Draw each run's input and prediction for some images, and then their orders in pairs.
+
+    `run_names` lists `out` before `against`, but the `against` run is drawn first. `draw` yields
+    the plain image and then each row's order, with "picture_HWC", "title" and "caption".
+    """
+    document = Document()
+    if not (shown := [row for _, rows in images for row in rows[:MAX_ROWS_PER_IMAGE]]):
+        return document
+    columns = ("fingerprint", "against_fingerprint")
+    now, before = (
+        _draw_rows(
+            side.run,
+            name,
+            [(x["shard"], x["key"], x[column], x["objective"]) for x in shown],
+            names,
+            draw,
+            pairs.plugins,
+        )
+        for side, name, column in zip(pairs.sides, run_names, columns, strict=True)
+    )
+    for (shard, key), rows in images:
+        own = [i for i, row in enumerate(shown) if (row["shard"], row["key"]) == (shard, key)]
+        drawings = [side[index] for index in own for side in (before, now)]
+        tiles = [tile for drawn, _ in drawings[:2] for tile in drawn[:1]]
+        tiles += [tile for drawn, _ in drawings for tile in drawn[1:2]]
+        errors = dict.fromkeys(error for _, messages in drawings for error in messages)
+        heading = f"{key}: {_describe_change(rows[0], names)}"
+        document[f"images/{shard}/{key}"] = Pictures(
+            lambda _, tiles=tiles: tiles, Output.PAGE, heading=heading, style="tiles"
+        )
+        document[f"images/{shard}/{key}/errors"] = Text(
+            "\n".join(errors), Output.PAGE, style="error"
+        )
+    return document
+
+
+def _draw_rows(
+    run: RunDir,
+    run_name: str,
+    identities: Sequence[tuple[str, ...]],
+    names: DriftNames,
     draw: DrawItems,
     plugins: Sequence[str],
-) -> Iterator[dict[str, str | list[str] | list[dict[str, str]]]]:
-    """Draw the results of both runs side by side for each image.
-
-    Yields:
-        A dictionary with the image's "title", "tiles" and "errors". The tiles show the input and
-        prediction of each run, and then the orders in pairs. The `against` run comes first.
-    """
-    if not images:
-        return
-    shown = [row for _, rows in images for row in rows[:MAX_ROWS_PER_IMAGE]]
-    out_painter = _TilePainter(runs[0], names[0], "fingerprint", shown, draw, plugins)
-    against_painter = _TilePainter(runs[1], names[1], "against_fingerprint", shown, draw, plugins)
-    for (_, key), drift_rows in images:
-        input_tiles: list[dict[str, str]] = []
-        order_tiles: list[dict[str, str]] = []
-        errors: list[str] = []
-        for position, drift_row in enumerate(drift_rows[:MAX_ROWS_PER_IMAGE]):
-            for painter in (against_painter, out_painter):
-                tiles, tile_errors = painter.draw_tiles(drift_row, drift_names.styles)
-                if position == 0:
-                    input_tiles += tiles[:1]
-                order_tiles += tiles[1:2]
-                errors += tile_errors
-        yield {
-            "title": f"{key}: {_describe_change(drift_rows[0], drift_names)}",
-            "tiles": [*input_tiles, *order_tiles],
-            "errors": list(dict.fromkeys(errors)),
-        }
-
-
-class _TilePainter:
-    """Draws one run's side of drift rows. `fingerprint_column` identifies that run's row."""
-
-    def __init__(
-        self,
-        run: RunDir,
-        name: str,
-        fingerprint_column: Literal["fingerprint", "against_fingerprint"],
-        shown: Sequence[DisplayedDrift],
-        draw: DrawItems,
-        plugins: Sequence[str],
-    ):
-        self._name = name
-        self._fingerprint_column = fingerprint_column
-        self._rows = _read_rows(run, list(map(self._identify, shown)))
-        self._draw = draw
-        # The gallery looks names up in this dictionary, which is filled as rows are read.
-        self._group_names: dict[str, GroupName] = {}
-        self._gallery = OrderGallery(run, self._group_names, plugins)
-
-    def draw_tiles(
-        self, drift_row: DisplayedDrift, styles: MethodStyles
-    ) -> tuple[list[dict[str, str]], list[str]]:
-        """Return the tiles of the plain image and of the row's order, and any error messages."""
-        fingerprint = drift_row[self._fingerprint_column]
-        row = self._rows[self._identify(drift_row)]
-        self._group_names[fingerprint] = GroupName(
-            method=styles.format_title(row["method"]), variant="", model=row["model"] or "the model"
-        )
-        entry = self._gallery.build_entry([row], self._draw)
-        tiles = [
-            {
-                "image": encoding.encode_rgb_image(item["picture_HWC"]),
-                "title": f"{self._name}: {item['title']}".removesuffix(f": {row['key']}"),
-                "caption": item["caption"],
-            }
-            for view in entry.views
-            for item in view.items
-        ]
-        return tiles, list(entry.errors)
-
-    def _identify(self, row: DisplayedDrift) -> tuple[str, ...]:
-        return row["shard"], row["key"], row[self._fingerprint_column], row["objective"]
-
-
-def _read_rows(
-    run: RunDir, identities: Sequence[tuple[str, ...]]
-) -> dict[tuple[str, ...], GalleryRow]:
-    """Read all columns of some rows in one pass over the files."""
+) -> list[Drawing]:
+    """Draw some rows of one run, which are read in one pass over the files."""
     columns = run.kind.identity_columns
     where = {name: list({row[i] for row in identities}) for i, name in enumerate(columns)}
-    return {
-        tuple(row[name] for name in columns): row for row in run.read(None, **where).to_pylist()
+    rows = {tuple(x[name] for name in columns): x for x in run.read(None, **where).to_pylist()}
+    group_names = {
+        row["fingerprint"]: GroupName(
+            method=names.styles.format_title(row["method"]),
+            variant="",
+            model=row["model"] or "the model",
+        )
+        for row in rows.values()
     }
+    gallery = OrderGallery(run, group_names, plugins)
+    drawings: list[Drawing] = []
+    for identity in identities:
+        entry = gallery.build_entry([rows[identity]], draw)
+        tiles = []
+        for item in (item for view in entry.views for item in view.items):
+            title = f"{run_name}: {item['title']}".removesuffix(f": {entry.key}")
+            picture = encoding.encode_rgb_image(item["picture_HWC"])
+            tiles.append({title: picture, "title": title, "caption": item["caption"]})
+        drawings.append((tiles, entry.errors))
+    return drawings
 
 
-def _describe_change(row: DisplayedDrift, names: DriftNames) -> str:
+def _describe_change(row: DriftRow, names: DriftNames) -> str:
     """Summarise a drift row in one line, for the heading of its image."""
     changes = [f"{names.styles.format_title(row['method'])}, {names.get_title(row)}"]
     if row["difference"] is not None:

@@ -4,11 +4,18 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Self
 
-from ...attribution.methods.base import count_usual_forwards
+from ...attribution.methods.base import count_usual_forwards, list_searched_maskings
+from ...attribution.metrics.direction import (
+    get_declared_directions,
+    get_direction_sign,
+    get_measure_name,
+)
+from ...attribution.metrics.protocol import MetricTraits
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...errors import UsageError
 from ...studies.base import registry
 from ...studies.base.work import Work, load_configured_model
+from ..evaluation import Evaluation
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -18,11 +25,15 @@ class Candidates:
     Attributes:
         names: The usable methods, sorted by their estimated forward passes per image.
         metric_forwards: For each usable method, the forward passes per image that its curves take.
+        unranked: The searches that have optimised the curves, unless all usable methods have.
+        signs: For each objective, 1 if a larger AUC is better, and -1 if a smaller AUC is.
         refused: The reason why each other method cannot be used.
     """
 
     names: Sequence[str]
     metric_forwards: Mapping[str, int]
+    unranked: Collection[str]
+    signs: Mapping[str, int]
     refused: Mapping[str, str]
 
     @classmethod
@@ -36,6 +47,8 @@ class Candidates:
         costs: dict[str, int] = {}
         metric_forwards: dict[str, int] = {}
         refused: dict[str, str] = {}
+        optimised: list[str] = []
+        signs = _find_signs(settings, objectives)
         for name, method_settings in settings["methods"].items():
             try:
                 single_method_settings = {**settings, "methods": {name: method_settings}}
@@ -49,6 +62,8 @@ class Candidates:
             method = work.methods[name]
             costs[name] = count_usual_forwards(method, work.n_players)
             metric_forwards[name] = work.estimate_forwards(work.expected_rows, ()) - costs[name]
+            if _has_optimised(work, name, signs):
+                optimised.append(name)
         if len(costs) < 2:
             reasons = "".join(f" {name}: {end_sentence(text)}" for name, text in refused.items())
             raise UsageError(
@@ -56,7 +71,35 @@ class Candidates:
                 f"methods=[...].{reasons}"
             )
         names = sorted(costs, key=lambda name: (costs[name], name))
-        return cls(names=names, metric_forwards=metric_forwards, refused=refused)
+        return cls(
+            names=names,
+            metric_forwards=metric_forwards,
+            unranked=optimised if len(optimised) < len(names) else [],
+            signs=signs,
+            refused=refused,
+        )
+
+
+def _find_signs(settings: Mapping[str, Any], objectives: Collection[str]) -> dict[str, int]:
+    """Return the direction of each objective's AUC, or raise `UsageError` if there is none."""
+    ((name, metric),) = Evaluation.read(settings).build_metrics().items()
+    measure, directions = get_measure_name(metric), get_declared_directions(metric)
+    signs = {x: get_direction_sign(measure, x, directions, "auc_probability") for x in objectives}
+    if not (MetricTraits(metric).has_curve and all(signs.values())):
+        raise UsageError(
+            f"metrics=[{name}]: A recommendation compares the areas under curves, for which the "
+            "metric must say whether more is better. Use metrics=[regions], or compare the methods "
+            "with `pixel-quorum run`."
+        )
+    return signs
+
+
+def _has_optimised(work: Any, name: str, signs: Mapping[str, int]) -> bool:
+    """Check whether a method has searched on the very curves by which it would be ranked."""
+    row = work.build_row("", "", (name, next(iter(signs))), None)
+    follows_order = signs.get("insertion") == 1 or signs.get("deletion") == -1
+    searched = list_searched_maskings(work.methods[name], row["masking"])
+    return follows_order and row["curve_masking"] in searched
 
 
 def _check_objectives(work: Work, method: str, objectives: Collection[str]) -> None:

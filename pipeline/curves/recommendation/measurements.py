@@ -2,35 +2,24 @@
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypedDict
 
 import numpy as np
 import pyarrow as pa
 
 from ...analysis.statistics import IMAGE_COLUMNS
+from ...analysis.statistics.score_array import ScoreArray
+from ...core.storage.parts import find_distinct_rows, mark_value, to_float_array
 from ..rows import restore_method_orders
 
 RESULT_COLUMNS = (
     *(*IMAGE_COLUMNS, "fingerprint", "objective", "status"),
     *("order", "method_order", "evaluations", "seconds", "auc_probability"),
 )
-AUC_SIGNS = {"insertion": 1, "deletion": -1}
-"""1 if a larger AUC is better, and -1 if a smaller AUC is better."""
-ImageId = tuple[str, ...]
 
 
-class _Result(TypedDict):
-    objective: str
-    status: str
-    order: list[int]
-    evaluations: int
-    seconds: float
-    auc_probability: float
-
-
-@dataclass
+@dataclass(frozen=True)
 class Measurements:
-    """The results of each method on each image, indexed first by method and then by image.
+    """The quality of each method on each image, and its mean costs per successful image.
 
     Attributes:
         quality: The mean over the objectives of the insertion AUC and of 1 minus the deletion AUC.
@@ -38,93 +27,70 @@ class Measurements:
         forwards: The forward passes of the method, without those of its curves.
     """
 
-    quality: dict[str, dict[ImageId, float]] = field(default_factory=dict)
-    forwards: dict[str, dict[ImageId, float]] = field(default_factory=dict)
-    device_s: dict[str, dict[ImageId, float]] = field(default_factory=dict)
+    quality: ScoreArray[str]
+    forwards: Mapping[str, float]
+    device_s: Mapping[str, float] = field(default_factory=dict)
 
-    def get_quality_arrays(self) -> dict[str, np.ndarray]:
-        """Return each method's quality on the same list of images, with NaN where it is missing."""
-        images = sorted({image for by_image in self.quality.values() for image in by_image})
-        return {
-            method: np.array([by_image.get(image, np.nan) for image in images], dtype=float)
-            for method, by_image in self.quality.items()
-        }
-
-    def compute_mean_forwards(self, method: str) -> float:
-        """Return a method's mean forward passes per image, or NaN without a successful image."""
-        return _compute_mean(self.forwards.get(method, {}))
-
-    def compute_mean_seconds(self, method: str) -> float:
-        """Return a method's mean device seconds per image, or NaN without a successful image."""
-        return _compute_mean(self.device_s.get(method, {}))
-
-    def sort_by_cost(self, methods: Sequence[str]) -> list[str]:
+    def sort_by_cost(self, methods: Collection[str]) -> list[str]:
         """Sort methods by their measured forward passes, the cheapest method first.
 
         Methods of equal cost are sorted by their quality on the images that they all have, and then
         by name. Methods of unknown cost come last.
         """
-        costs = {
-            method: np.nan_to_num(self.compute_mean_forwards(method), nan=np.inf)
-            for method in methods
+        by_cost = self.quality.select(methods).pivot(
+            lambda method: np.nan_to_num(self.forwards[method], nan=np.inf)
+        )
+        keys = {
+            method: (cost, -np.nan_to_num(mean), method)
+            for cost, rivals in by_cost.items()
+            for method, mean in rivals.keep_common_images().means.items()
         }
-        qualities = self.get_quality_arrays()
-
-        def get_sort_key(method: str) -> tuple[float, float, str]:
-            rivals = [
-                quality_n
-                for rival, quality_n in qualities.items()
-                if costs.get(rival) == costs[method]
-            ]
-            is_shared_n = np.isfinite(rivals).all(0)
-            quality = qualities[method][is_shared_n].mean() if is_shared_n.any() else 0.0
-            return costs[method], -quality, method
-
-        return sorted(methods, key=get_sort_key)
+        return sorted(keys, key=keys.__getitem__)
 
 
 def collect_measurements(
-    rows: pa.Table, fingerprints: Mapping[str, str], objectives: Collection[str]
+    rows: pa.Table, fingerprints: Mapping[str, str], signs: Mapping[str, int]
 ) -> Measurements:
     """Extract the quality and the cost of some methods from result rows.
 
-    `fingerprints` is indexed by method. An image that lacks one of the `objectives` is skipped.
+    `fingerprints` is indexed by method. `signs` is 1 for each objective whose AUC should be large,
+    and -1 for the others. An image needs a successful row for each of these objectives.
     """
-    methods = {fingerprint: method for method, fingerprint in fingerprints.items()}
-    grouped_rows: dict[tuple[str, ImageId], list[_Result]] = {}
-    for row in restore_method_orders(rows.select(list(RESULT_COLUMNS))).to_pylist():
-        method = methods.get(row["fingerprint"])
-        if method is not None and row["objective"] in objectives:
-            image = tuple(row[column] for column in IMAGE_COLUMNS)
-            grouped_rows.setdefault((method, image), []).append(row)
+    rows = restore_method_orders(rows.select(list(RESULT_COLUMNS)))
+    _, image_N = find_distinct_rows(rows, IMAGE_COLUMNS)
+    is_ok_N = mark_value(rows["status"], "ok")
+    results = {
+        (method, objective): np.flatnonzero(
+            is_ok_N
+            & mark_value(rows["fingerprint"], fingerprint)
+            & mark_value(rows["objective"], objective)
+        )
+        for method, fingerprint in fingerprints.items()
+        for objective in signs
+    }
 
-    measurements = Measurements(
-        quality={method: {} for method in fingerprints},
-        forwards={method: {} for method in fingerprints},
-        device_s={method: {} for method in fingerprints},
-    )
-    for (method, image), image_rows in grouped_rows.items():
-        if len(image_rows) < len(objectives):
-            continue
-        if any(row["status"] != "ok" for row in image_rows):
-            measurements.quality[method][image] = np.nan
-            continue
-        measurements.quality[method][image] = _compute_quality(image_rows)
-        # Objectives with the same order share one search, so its forward passes count once.
-        forwards_by_order = {tuple(row["order"]): row["evaluations"] for row in image_rows}
-        measurements.forwards[method][image] = sum(forwards_by_order.values())
+    def average_objectives(value_N: np.ndarray) -> ScoreArray[str]:
+        scores = ScoreArray.from_rows(results, value_N, image_N, image_N)
+        return scores.average(lambda result: result[0], needs_all=True)
+
+    auc_N = to_float_array(rows["auc_probability"])
+    is_low_N = np.array([signs.get(objective) == -1 for objective in rows["objective"].to_pylist()])
+    forwards_N = to_float_array(rows["evaluations"]) * _count_searches(rows, image_N, signs)
+    return Measurements(
+        quality=average_objectives(np.where(is_low_N, 1 - auc_N, auc_N)),
+        forwards=average_objectives(forwards_N).means,
         # The seconds of a row already cover all orders of the method.
-        measurements.device_s[method][image] = max(row["seconds"] for row in image_rows)
-    return measurements
+        device_s=average_objectives(to_float_array(rows["seconds"])).means,
+    )
 
 
-def _compute_quality(rows: Sequence[_Result]) -> float:
-    """Average the AUCs of an image's rows, counting a deletion AUC as 1 minus its value."""
-    signed_sum = sum(AUC_SIGNS[row["objective"]] * row["auc_probability"] for row in rows)
-    n_deletion_rows = sum(row["objective"] == "deletion" for row in rows)
-    return (signed_sum + n_deletion_rows) / len(rows)
-
-
-def _compute_mean(values_by_image: Mapping[ImageId, float]) -> float:
-    """Return the mean over images, or NaN if there are no images."""
-    return float(np.mean(list(values_by_image.values()))) if values_by_image else float("nan")
+def _count_searches(
+    rows: pa.Table, image_N: np.ndarray, objectives: Collection[str]
+) -> Sequence[int]:
+    """Count the distinct orders of each row's method and image. Equal orders share one search."""
+    keys = list(zip(rows["fingerprint"].to_pylist(), image_N.tolist(), strict=True))
+    orders: dict[tuple[str, int], set[tuple[int, ...]]] = {key: set() for key in keys}
+    for key, row in zip(keys, rows.select(["objective", "order"]).to_pylist(), strict=True):
+        if row["objective"] in objectives:
+            orders[key].add(tuple(row["order"] or ()))
+    return [len(orders[key]) for key in keys]

@@ -10,20 +10,15 @@ The intervals are widened so that the error rate holds for all rounds together.
 """
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-import numpy as np
-
-from ...analysis.statistics.intervals import (
-    Estimate,
-    estimate_mean,
-    has_too_few_samples,
-    locate_interval,
-)
+from ...analysis.statistics.intervals import Estimate, has_too_few_samples, locate_interval
+from ...analysis.statistics.score_array import ScoreArray
 
 Standing = Literal["better", "no better", "open"]
+GAIN_RANGE = (-1, 1)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -59,11 +54,10 @@ class Race:
     rounds: int
     settled: dict[tuple[str, str], Comparison] = field(default_factory=dict)
 
-    def compare_methods(self, qualities: Mapping[str, np.ndarray]) -> list[Comparison]:
+    def compare_methods(self, qualities: ScoreArray[str]) -> list[Comparison]:
         """Compare each method with the best cheaper method, for one round.
 
         Conclusive comparisons are stored in `settled`, and later rounds return them unchanged.
-        `qualities` holds each method's quality on the same images, with NaN where it is missing.
         """
         best = self.names[0]
         comparisons = []
@@ -76,15 +70,13 @@ class Race:
                 best = name
         return comparisons
 
-    def _compare_pair(
-        self, method: str, against: str, qualities: Mapping[str, np.ndarray]
-    ) -> Comparison:
+    def _compare_pair(self, method: str, against: str, qualities: ScoreArray[str]) -> Comparison:
         """Test one pair of methods, with a Bonferroni correction for the number of rounds.
 
         The module's docstring defines the verdicts. With too few images, the verdict is "open".
         """
         confidence = 1 - self.alpha / self.rounds
-        gain = estimate_gain(qualities[method], qualities[against], confidence)
+        gain = qualities.contrast(method, against, confidence=confidence, within=GAIN_RANGE)
         verdict: Standing = "open"
         if not has_too_few_samples(gain, 1 - self.alpha):
             if locate_interval(gain.low, gain.high) == "above" and gain.mean > self.margin:
@@ -92,15 +84,6 @@ class Race:
             elif locate_interval(gain.low, gain.high, self.margin, floor=-math.inf) == "within":
                 verdict = "no better"
         return Comparison(method=method, against=against, verdict=verdict, gain=gain)
-
-
-def estimate_gain(quality_n: np.ndarray, reference_n: np.ndarray, confidence: float) -> Estimate:
-    """Estimate the mean of `quality_n - reference_n` over the images where neither is NaN.
-
-    The mean is NaN without such images, and the interval is NaN for fewer than two.
-    """
-    gain_n = quality_n - reference_n
-    return estimate_mean(gain_n[np.isfinite(gain_n)], confidence=confidence, within=(-1, 1))
 
 
 def list_undecided_methods(comparisons: Sequence[Comparison]) -> list[str]:

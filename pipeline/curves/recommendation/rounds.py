@@ -21,7 +21,6 @@ from .race import Race, list_undecided_methods
 
 MIN_FIRST_ROUND_IMAGES = 8
 """Each further round doubles the total number of images."""
-OWN_MASKING_NOTE = "As requested, the curves use the masking of the searches, which favours them."
 
 
 def choose_curve_masking(settings: Mapping[str, Any]) -> ComponentSettings:
@@ -83,17 +82,18 @@ def find_recommendation(
     for remaining_rounds in reversed(range(n_rounds)):
         outcome = _evaluate_round(settings, session, undecided_methods, 2**remaining_rounds)
         refused |= _find_failing_methods(settings["out"], outcome)
-        names = [name for name in race.names if name not in refused]
+        names = [name for name in candidates.names if name not in refused]
         have_all_failed = refused.keys() >= set(undecided_methods)
-        if outcome.failure is not None and (have_all_failed or len(names) < 2):
+        ranked = [name for name in names if name not in candidates.unranked]
+        if outcome.failure is not None and (have_all_failed or len(names) < 2 or not ranked):
             raise outcome.failure
         fingerprints = {name: {**fingerprints, **outcome.fingerprints}[name] for name in names}
         # Rows that an earlier command stored for later rounds must not decide this round.
         scope |= outcome.scope
         rows = scope.open(settings["out"], CURVES).read([*RESULT_COLUMNS])
-        measurements = collect_measurements(rows, fingerprints, objectives)
-        race.names = measurements.sort_by_cost(names)
-        comparisons = race.compare_methods(measurements.get_quality_arrays())
+        measurements = collect_measurements(rows, fingerprints, candidates.signs)
+        race.names = measurements.sort_by_cost(ranked)
+        comparisons = race.compare_methods(measurements.quality)
         undecided_methods = list_undecided_methods(comparisons)
         if not undecided_methods:
             break
@@ -104,18 +104,15 @@ def find_recommendation(
         margin=margin,
         confidence=confidence,
         refused=refused,
-        notes=[
-            read_magnitudes_note(
-                [scope.open(settings["out"], CURVES)],
-                [("quality", *entry) for entry in fingerprints.items()],
-                settings["plugins"],
-            ),
-            OWN_MASKING_NOTE * (settings["curve_masking"] == settings["masking"]),
-        ],
+        unranked=[name for name in names if name not in ranked],
+        note=read_magnitudes_note(
+            [scope.open(settings["out"], CURVES)],
+            [("quality", *entry) for entry in fingerprints.items()],
+            settings["plugins"],
+        ),
     )
     forwards_per_image = sum(
-        measurements.compute_mean_forwards(name) + candidates.metric_forwards[name]
-        for name in race.names
+        measurements.forwards[name] + candidates.metric_forwards[name] for name in names
     )
     return recommendation, round(n_images * forwards_per_image)
 

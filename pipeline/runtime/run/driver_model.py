@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from ...core.components.options import Settings, read_options
 from ...core.system.credentials import redact_secrets
+from ...core.system.fact_lines import print_facts
 from ...errors import UsageError
 from .settings import RunOptions
 from .workers.worker_cache import build_model_key
@@ -79,11 +80,11 @@ class DriverModel:
         for line in work.describe_inputs():
             if line not in self._announced_matches:
                 self._announced_matches.add(line)
-                print(redact_secrets(line), flush=True)
+                print_facts(redact_secrets(line))
         for files in work.check_model_files():
             if files.summary not in self._announced_matches:
                 self._announced_matches.add(files.summary)
-                print(redact_secrets(f"{files.setting}: {files.summary}"), flush=True)
+                print_facts(redact_secrets(f"{files.setting}: {files.summary}"))
             weights = self._weights_by_files.setdefault(files.identity, set())
             if weights and work.model.weights_hash not in weights:
                 raise UsageError(

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 from ...core.system.counts import format_count
+from ...core.system.fact_lines import print_facts
 from .progress import Progress
 from .reuse.worklist import Worklist
 from .status import Status
@@ -76,7 +77,7 @@ class SessionDisplay:
             return
         headline, *lines = statement.splitlines()
         known = self._statements[-1].splitlines() if self._statements else []
-        print(headline, *(line for line in lines if line not in known), sep="\n", flush=True)
+        print_facts("\n".join([headline, *(line for line in lines if line not in known)]))
         self._statements.append(statement)
 
     def open_progress(self, out: str, study: str, devices: str) -> None:

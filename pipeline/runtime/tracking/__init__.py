@@ -11,25 +11,28 @@ Results are written to disk before they are logged, and a tracking error never f
 """
 
 from .evaluation_run import EvaluationTracker, track_evaluation
-from .metadata import sanitize_artifact_name
+from .metadata import name_weights_file, sanitize_artifact_name
+from .options import TrackingOptions
 from .summaries import (
     has_logged_aggregation,
     log_aggregation,
+    log_checks,
     log_repair,
     log_sweep_cell,
-    log_verdict,
 )
 from .tracker import check_tracker_available
 from .wandb_session import preserve_wandb_session
 
 __all__ = [
     "EvaluationTracker",
+    "TrackingOptions",
     "check_tracker_available",
     "has_logged_aggregation",
     "log_aggregation",
+    "log_checks",
     "log_repair",
     "log_sweep_cell",
-    "log_verdict",
+    "name_weights_file",
     "preserve_wandb_session",
     "sanitize_artifact_name",
     "track_evaluation",

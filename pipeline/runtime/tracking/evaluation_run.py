@@ -87,12 +87,19 @@ class EvaluationTracker:
             "seconds": outcome.seconds,
             **{f"engine_{name}": value for name, value in vars(outcome.counters).items()},
         }
-        self._try_logging(lambda tracker: tracker.numbers(totals))
+        self._try_logging(
+            lambda tracker: tracker.numbers(totals | self._name_checkpoints(outcome.scope))
+        )
         self._try_logging(
             lambda tracker: tracker.log_artifact(
                 self._artifact_name, "rows", self._list_row_files(outcome.scope), []
             )
         )
+
+    def _name_checkpoints(self, scope: RowScope) -> dict[str, str]:
+        """Name the checkpoints of a scope, as the metadata of its rows records them."""
+        view = scope.open(self._options.out, load_row_kind(get_study_name(self._settings)))
+        return metadata.name_checkpoints(view.read_stored_settings() if scope.entries else ())
 
     def _list_row_files(self, scope: RowScope) -> list[str]:
         """Return the files that hold rows of a scope, or all directories for an empty scope."""

@@ -28,6 +28,10 @@ class GuardedTracker:
         """Log final values. For a private tracker, the caller must leave out keys with names."""
         self._tracker.numbers(self._guard(values))
 
+    def log_history(self, steps: Sequence[Mapping[str, Any]]) -> None:
+        """Log values step by step, under the same condition."""
+        self._tracker.log_history(list(map(self._guard, steps)))
+
     def log_artifact(self, name: str, kind: str, paths: Sequence[str], uses: Sequence[str]) -> None:
         """Log an artifact. A private artifact links the runs, but refers to no file."""
         self._tracker.log_artifact(name, kind, [] if self._is_private else paths, uses)

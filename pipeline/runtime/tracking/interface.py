@@ -28,6 +28,13 @@ class Tracker(Protocol):
         """Log final numbers or short texts, by which runs can be compared."""
         ...
 
+    def log_history(self, steps: Sequence[Mapping[str, Any]]) -> None:
+        """Log values step by step, with the last step as the final values.
+
+        A resumed run may already have all steps but the last.
+        """
+        ...
+
     def log_artifact(self, name: str, kind: str, paths: Sequence[str], uses: Sequence[str]) -> None:
         """Log references to files of the run directory, without copying the files.
 

@@ -5,14 +5,16 @@ run directory contains several evaluations, a setting in which they differ lists
 """
 
 import json
+import posixpath
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from ...core.components import compute_fingerprint
 from ...core.components.run_settings import select_row_settings
 from ...core.storage import Storage
+from ...core.storage.provenance import StoredSettings
 from ...core.system.credentials import redact_secrets
 from ...core.system.share_links import hide_links
 from ...studies.base import StudySummary
@@ -99,6 +101,25 @@ def merge_evaluation_settings(summaries: Sequence[StudySummary]) -> dict[str, An
         for stored in summary.run.read_stored_settings()
     }
     return merge_settings(list(settings_by_fingerprints.values()))
+
+
+def name_checkpoints(results: Iterable[StoredSettings]) -> dict[str, str]:
+    """Return the `model`, the hash of the `weights` and the `checkpoint` file of some results."""
+    names = [
+        {
+            "model": stored.model.get("label") or stored.model.get("name") or "",
+            "weights": stored.weights_hash[:8],
+            "checkpoint": name_weights_file(stored.model),
+        }
+        for stored in results
+    ]
+    return redact_secrets(merge_settings(names))
+
+
+def name_weights_file(model: Mapping[str, Any]) -> str:
+    """Return the last part of the setting `weights` of a model, without the query of a URL."""
+    location = hide_links(redact_secrets(str(model.get("weights") or "")))
+    return posixpath.basename(location.partition("?")[0].rstrip("/"))
 
 
 def merge_settings(configs: Sequence[Any]) -> Any:

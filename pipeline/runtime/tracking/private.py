@@ -12,6 +12,9 @@ OWN_WORDS = frozenset(
     }
 )
 """The only texts that are logged. They are the decisions and statuses that the jobs give."""
+MODEL_KEYS = ("model", "weights", "baseline_weights")
+MODEL_NAMES = re.compile(r"[\w.+@-]+(, [\w.+@-]+)*")
+"""The values of these keys that are logged too. A path is no such name."""
 NAMED_SETTINGS = ("require", "phrases", "where")
 """The keys below these settings are the user's classes, columns or values."""
 COMPONENT_SETTINGS = re.compile(
@@ -52,9 +55,11 @@ def _is_swept_number(key: str, value: object) -> bool:
 
 
 def select_anonymous_values(values: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the numbers, and the texts that are among `OWN_WORDS`."""
+    """Return the numbers, and the texts that are among `OWN_WORDS` or that name the model."""
     return {
         name: value
         for name, value in values.items()
-        if isinstance(value, Real) or (isinstance(value, str) and value in OWN_WORDS)
+        if isinstance(value, Real)
+        or (isinstance(value, str) and value in OWN_WORDS)
+        or (name in MODEL_KEYS and MODEL_NAMES.fullmatch(value or ""))
     }

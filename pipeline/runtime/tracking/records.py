@@ -21,15 +21,17 @@ class RunRecord:
         artifact: The name of the artifact that the run logs.
         uses: The names of other runs' artifacts that this run was computed from.
         content: The content ID of the finished result that the run contains, if any.
+        fingerprints: The rows of a cell. A cell that has all of these takes over its run.
     """
 
-    id: str
+    id: str = ""
     base: str = ""
     job: str = "evaluate"
     mode: str = "offline"
     artifact: str = ""
     uses: Sequence[str] = ()
     content: str = ""
+    fingerprints: Sequence[str] = ()
 
 
 def create_run_id(base: str, mode: str) -> str:

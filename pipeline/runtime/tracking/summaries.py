@@ -1,17 +1,18 @@
 """Log finished results: an aggregation, a cell of a sweep, a repair, or a regression check.
 
-Each result has a content ID. A result that W&B has already received is not logged again. Errors
-are logged as warnings and never raised.
+Each result has a content ID. A result that W&B has already received is not logged again. A cell
+and a history of checks keep their run when they grow. Errors are logged and never raised.
 """
 
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
 from ...core.components import compute_fingerprint
 from ...core.storage import RunView, Storage
+from ...core.storage.provenance import StoredSettings
 from ...core.system.credentials import redact_secrets
 from ...studies.base import StudySummary
 from . import metadata, records
@@ -23,8 +24,8 @@ from .tracker import close_without_raising, open_tracker
 
 logger = logging.getLogger(__name__)
 
-VERDICT_FIELDS_BY_SUFFIX = {"": "mean", "_low": "low", "_high": "high", "_verdict": "word"}
-"""The logged fields of a quantity's verdict, by the suffix of their name in the tracker."""
+Alert = tuple[str, str, str]
+"""The title, the text and the level of an alert."""
 
 
 def log_aggregation(settings: Mapping[str, Any], summaries: Sequence[StudySummary]) -> None:
@@ -52,7 +53,10 @@ def log_aggregation(settings: Mapping[str, Any], summaries: Sequence[StudySummar
         directory_name = metadata.get_directory_name(options.out)
         artifact_name = metadata.sanitize_artifact_name(f"report-{directory_name}-{content_id[:8]}")
         record = _choose_aggregation_run(options.mode, evaluations, content_id, artifact_name)
-        with _open_run(options, "aggregate", record, content_id, config) as tracker:
+        with _open_run(
+            options, replace(record, content=content_id), config, "aggregate"
+        ) as tracker:
+            tracker.numbers(metadata.name_checkpoints(_list_stored_settings(summaries)))
             for summary in summaries:
                 tracker.log_study(summary, options.samples)
             paths = ["report", "tables", *tables]
@@ -109,52 +113,45 @@ def _choose_aggregation_run(
 
 
 def log_sweep_cell(
-    settings: Mapping[str, Any], swept_options: Mapping[str, str], scores: Mapping[str, float]
+    settings: Mapping[str, Any],
+    swept_options: Mapping[str, str],
+    scores: Mapping[str, float],
+    summaries: Sequence[StudySummary] = (),
+    fingerprints: Collection[str] = (),
 ) -> None:
-    """Log one cell of a sweep as its own run, in the same group as the other cells."""
+    """Log one cell of a sweep as its own run. `fingerprints` are its rows among the `summaries`."""
     options = TrackingOptions.from_settings(settings)
-    config = {"sweep": dict(swept_options)}
-    content_id = compute_fingerprint([metadata.resolve_location(options.out), config, dict(scores)])
+    if options.mode == "disabled":
+        return
+    config, location = {"sweep": dict(swept_options)}, metadata.resolve_location(options.out)
+    checkpoint = metadata.name_checkpoints(_list_stored_settings(summaries, fingerprints))
+    record = RunRecord(
+        job="cell",
+        base=compute_fingerprint([location, config]),
+        content=compute_fingerprint([location, config, dict(scores)]),
+        fingerprints=sorted(fingerprints),
+    )
     shown = select_anonymous_settings(config)["sweep"] if options.private else swept_options
     words = [f"{x.rpartition('.')[2]}={value}" for x, value in redact_secrets(shown).items()]
     if len(shown) < len(swept_options):  # The hidden values may be all that tells cells apart.
-        words.append(content_id[:8])
+        has_other_model = any(x.startswith("model") for x in swept_options.keys() - shown.keys())
+        words.append((has_other_model and checkpoint.get("weights")) or record.base[:8])
     options = replace(options, run_label=", ".join(words))
-    _log_values(options, "cell", content_id, config, scores)
+    _log_values(options, record, config, [checkpoint | dict(scores)])
 
 
-def log_verdict(
-    settings: Mapping[str, Any], verdict: Mapping[str, Any], lines: Sequence[str]
+def log_checks(
+    settings: Mapping[str, Any],
+    config: Mapping[str, Any],
+    steps: Sequence[Mapping[str, Any]],
+    alert: Alert | None,
 ) -> None:
-    """Log the content of a re-evaluation's `verdict.json`, and send an alert unless it passed.
-
-    The first of the `lines` is the alert's title, and the rest are its text.
-    """
+    """Log the values of all regression checks of a history as the steps of one run."""
     options = TrackingOptions.from_settings(settings)
-    values = {name: verdict[name] for name in ("verdict", "images", "needed")}
-    for quantity in verdict["quantities"]:
-        is_about_data = quantity["subject"] and not quantity.get("method")
-        if options.private and is_about_data:  # The subject can be a class or a group.
-            continue
-        # A chart of `orders` holds rank correlations, and must not continue with other values.
-        kind = "changed_orders" if quantity.get("is_only_change") else quantity["kind"]
-        name = "/".join(filter(None, (kind, quantity["subject"])))
-        for suffix, field in VERDICT_FIELDS_BY_SUFFIX.items():
-            values[f"{name}{suffix}"] = quantity[field]
-    config = {
-        "baseline": verdict["baseline"],
-        "checkpoint": verdict["checkpoint"],
-        "reevaluate": metadata.select_logged_settings(settings),
-    }
-    if verdict.get("notes"):
-        values["notes"] = " ".join(verdict["notes"])
-    alert = None
-    if verdict["verdict"] != "pass":
-        level = "ERROR" if verdict["verdict"] == "regression" else "WARN"
-        alert = (lines[0], "\n".join(lines[1:]), level)
-    location = metadata.resolve_location(options.out)
-    content_id = compute_fingerprint([location, repr(config), repr(values)])
-    _log_values(options, "reevaluate", content_id, config, values, alert)
+    base = compute_fingerprint([metadata.resolve_location(options.out), "reevaluate"])
+    record = RunRecord(job="reevaluate", base=base, content=compute_fingerprint(repr(steps)))
+    config = {**config, "reevaluate": metadata.select_logged_settings(settings)}
+    _log_values(options, record, config, steps, alert)
 
 
 def log_repair(settings: Mapping[str, Any], fingerprint: str, values: Mapping[str, Any]) -> None:
@@ -164,32 +161,55 @@ def log_repair(settings: Mapping[str, Any], fingerprint: str, values: Mapping[st
     config = {"repair": metadata.select_logged_settings(settings)}
     if options.private:  # The longer keys name classes and groups.
         values = {name: value for name, value in values.items() if name.count("/") < 2}
-    _log_values(options, "repair", content_id, config, values)
+    record = RunRecord(job="repair", base=content_id, content=content_id)
+    _log_values(options, record, config, [values])
+
+
+def _list_stored_settings(
+    summaries: Sequence[StudySummary], fingerprints: Collection[str] | None = None
+) -> list[StoredSettings]:
+    return [x for summary in summaries for x in summary.run.read_stored_settings(fingerprints)]
 
 
 def _log_values(
     options: TrackingOptions,
-    job: str,
-    content_id: str,
+    record: RunRecord,
     config: Mapping[str, Any],
-    values: Mapping[str, Any],
-    alert: tuple[str, str, str] | None = None,
+    steps: Sequence[Mapping[str, Any]],
+    alert: Alert | None = None,
 ) -> None:
-    """Log final values, and an optional (title, text, level) alert, as a run of their own.
+    """Log values and an optional alert to the run of a record, whose ID and mode are chosen here.
 
-    Nothing happens if tracking is disabled or the run is already logged. Errors become warnings.
+    Nothing happens if tracking is disabled or the content is already logged.
     """
     if options.mode == "disabled":
         return
     with _warn_on_error():
-        if _is_already_logged(options, content_id):
+        if _is_already_logged(options, record.content):
             return
-        run_id = records.create_run_id(content_id, options.mode)
-        record = RunRecord(id=run_id, base=content_id, job=job, mode=options.mode)
-        with _open_run(options, job, record, content_id, config) as tracker:
-            tracker.numbers(values)
+        record = replace(record, id=_claim_run(options, record), mode=options.mode)
+        with _open_run(options, record, config) as tracker:
+            tracker.log_history(steps)
             if alert is not None:
                 tracker.send_alert(*alert)
+
+
+def _claim_run(options: TrackingOptions, record: RunRecord) -> str:
+    """Return the ID of the earlier run that a result extends, or else a new ID.
+
+    W&B cannot resume an offline run. Its folder is removed, because the new one repeats all steps.
+    """
+    storage = Storage(options.out)
+    for earlier in records.read_records(storage):
+        is_alike = (earlier.base, earlier.mode) == (record.base, options.mode)
+        if is_alike and set(earlier.fingerprints) <= set(record.fingerprints):
+            for name in storage.list_names("wandb") if options.mode == "offline" else ():
+                if name.startswith("offline-run-") and name.endswith(earlier.id):
+                    storage.fs.rm(storage.path("wandb", name), recursive=True)
+            return earlier.id
+    return records.create_run_id(
+        record.content if record.fingerprints else record.base, options.mode
+    )
 
 
 def _is_already_logged(options: TrackingOptions, content_id: str) -> bool:
@@ -204,17 +224,16 @@ def _is_already_logged(options: TrackingOptions, content_id: str) -> bool:
 @contextmanager
 def _open_run(
     options: TrackingOptions,
-    job: str,
     record: RunRecord,
-    content_id: str,
     config: Mapping[str, Any],
+    job: str = "",
 ) -> Iterator[GuardedTracker]:
-    """Open a run for a block. If the block succeeds, record that the run contains `content_id`.
+    """Open a run for a block. If the block succeeds, store its record. `job` replaces its type.
 
     A TensorBoard run is not recorded. If the block raises an exception, the run is closed as failed
     and the exception is raised again.
     """
-    tracker = open_tracker(options, job, record.id, config)
+    tracker = open_tracker(options, job or record.job, record.id, config)
     try:
         yield tracker
     except Exception:
@@ -222,7 +241,7 @@ def _open_run(
         raise
     tracker.close()
     if options.mode != "tensorboard":
-        records.write_record(Storage(options.out), replace(record, content=content_id))
+        records.write_record(Storage(options.out), record)
 
 
 @contextmanager

@@ -38,13 +38,18 @@ class TensorBoardRun:
         for name in PROGRESS_FIELDS:
             self._writer.add_scalar(f"run/{name}", progress[name], round(progress["seconds"]))
 
-    def numbers(self, values: Mapping[str, Any]) -> None:
+    def numbers(self, values: Mapping[str, Any], step: int = 0) -> None:
         """Log final values: numbers as scalars, and everything else as text."""
         for name, value in drop_empty_values(values).items():
             if isinstance(value, int | float):
-                self._writer.add_scalar(name, value)
+                self._writer.add_scalar(name, value, step)
             else:
-                self._writer.add_text(name, str(value))
+                self._writer.add_text(name, str(value), step)
+
+    def log_history(self, steps: Sequence[Mapping[str, Any]]) -> None:
+        """Log values step by step."""
+        for step, values in enumerate(steps):
+            self.numbers(values, step)
 
     def log_artifact(self, name: str, kind: str, paths: Sequence[str], uses: Sequence[str]) -> None:
         """Log the paths as text, because TensorBoard has no artifacts."""

@@ -104,6 +104,13 @@ class WandbRun:
         """Log final values by storing them in the run's summary."""
         self.run.summary.update(drop_empty_values(values))
 
+    def log_history(self, steps: Sequence[Mapping[str, Any]]) -> None:
+        """Log the steps that the run lacks. The summary keeps no value of an earlier step."""
+        steps = list(map(drop_empty_values, steps))
+        for values in steps[min(self.run.step, len(steps) - 1) :]:
+            self.run.log(dict(values))
+        self.run.summary.update({key: steps[-1].get(key) for values in steps for key in values})
+
     def log_artifact(self, name: str, kind: str, paths: Sequence[str], uses: Sequence[str]) -> None:
         """Log an artifact with references to those of the paths that exist.
 

@@ -15,6 +15,7 @@ from ....core.storage.requests import (
     save_requests,
 )
 from ....core.storage.selections import record_coverages
+from ....core.system.fact_lines import print_facts
 from ....data.coverage import read_selection
 from ....data.shards import Shards
 from ....data.summary import SUMMARY_FILE, state_images, summarize_dataset
@@ -100,7 +101,7 @@ class LockedDirectory(ExitStack):
 
     def _publish_summary(self, key: str, summary: str) -> None:
         self._dataset_summaries[key] = summary
-        print(summary, flush=True)
+        print_facts(summary)
         text = "".join(f"{summary}\n" for summary in self._dataset_summaries.values())
         path = self._directory.path(SUMMARY_FILE)
         with translate_write_errors(self.out):
