@@ -147,7 +147,7 @@ def without_report(monkeypatch):
     for name in (
         "curves.sweep.write_report",
         "curves.run.write_report",
-        "reevaluation.comparison._write_report",
+        "reevaluation.run._write_report",
     ):
         monkeypatch.setattr(f"pixel_quorum.{name}", lambda *_, **__: None)
 

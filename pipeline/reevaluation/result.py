@@ -158,12 +158,11 @@ class RegressionCheckResult:
             notes.insert(0, f"These weights were already checked on {earlier['first'][:10]}.")
         if n_more := len(notes[MAX_PRINTED_NOTES:]):
             notes[MAX_PRINTED_NOTES - 1] += f" The report has {format_count(n_more, 'more notes')}."
-        rows = [self._format_cells(x)[:N_PRINTED_COLUMNS] for x in self._select_printed_verdicts()]
-        table = [format_text_table(TABLE_HEADERS[:N_PRINTED_COLUMNS], rows), ""] if rows else []
+        table = self._format_means()
         return "\n".join([*warnings, *notes[:MAX_PRINTED_NOTES], *table, *self.format_summary()])
 
-    def _select_printed_verdicts(self) -> list[QuantityVerdict]:
-        """Return the accuracy and the worst other means. A class or the confidence has to fail."""
+    def _format_means(self) -> list[str]:
+        """Lay out the accuracy and the worst other means. A class or the confidence has to fail."""
         measured = [
             verdict
             for verdict in self._select_listed_verdicts()
@@ -172,7 +171,12 @@ class RegressionCheckResult:
         ]
         ranked = sorted(sort_by_severity(measured), key=lambda verdict: verdict.kind != ACCURACY)
         printed = [verdict for verdict in measured if verdict in ranked[:MAX_PRINTED_ROWS]]
-        return sorted(printed, key=lambda verdict: verdict.kind != ACCURACY)
+        printed.sort(key=lambda verdict: verdict.kind != ACCURACY)
+        heads = list(TABLE_HEADERS[:N_PRINTED_COLUMNS])
+        if len(printed) < len(measured):
+            heads[0] += f" ({len(printed)} of {len(measured)}, the report has all)"
+        rows = [self._format_cells(verdict)[:N_PRINTED_COLUMNS] for verdict in printed]
+        return [format_text_table(heads, rows), ""] if rows else []
 
     def format_summary(self) -> list[str]:
         """State the verdict, the change of the accuracy, and the causes from the worst."""
@@ -235,7 +239,9 @@ class RegressionCheckResult:
         """Format the table row of one quantity."""
         title = verdict.title
         if verdict.method:
-            title = f"{self.styles.format_title(verdict.subject)}: {verdict.measure}"
+            # The measure of a curve already begins with its objective.
+            subject = verdict.subject.removesuffix(f", {verdict.measure.partition(' ')[0]}")
+            title = f"{self.styles.format_title(subject)}: {verdict.measure}"
         values = (
             "-" if x is None else format_value(x, verdict) for x in (verdict.before, verdict.now)
         )

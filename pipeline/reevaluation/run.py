@@ -28,7 +28,7 @@ from ..errors import UsageError
 from ..models.prediction_table import is_prediction_table
 from ..models.saved_program import PROGRAM_PLUGIN
 from ..runtime import tracking
-from ..runtime.completion import print_summary, report_row_counts
+from ..runtime.completion import print_failed_rows, print_summary
 from ..runtime.config import record_command
 from ..runtime.config.job_schemas import CurvesConfig, ReevaluateConfig
 from ..runtime.run.errors import translate_write_errors
@@ -110,11 +110,14 @@ def _save_check(config: ReevaluateConfig, check: Check) -> tuple[list[HistoryRec
         config.history, build_history_record(inputs, result.to_dict(), now)
     )
     result.save(Storage(config.out))
-    section = build_verdict_section(result, history, check.document)
-    write_page(
-        config.out, section, f"Regression check against {result.baseline.name}", config.confidence
-    )
+    _write_report(config, check, history)
     return history, is_new
+
+
+def _write_report(config: ReevaluateConfig, check: Check, history: list[HistoryRecord]) -> None:
+    section = build_verdict_section(check.result, history, check.document)
+    title = f"Regression check against {check.result.baseline.name}"
+    write_page(config.out, section, title, config.confidence)
 
 
 @contextmanager
@@ -177,7 +180,9 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> Check:
     further = [resolve_orders(other | matched) for other in others]
     outcome = run_study("curves", resolve_orders(evaluation), record_command, further)
     print_summary(outcome)
-    report_row_counts(outcome)
+    if outcome.failure is not None:
+        raise outcome.failure
+    print_failed_rows(outcome)
     check_baseline_cells(baseline, outcome.scope.open(evaluation["out"], CURVES))
     retest = None
     if tests_shortcuts and reference and reference.list_findings():

@@ -9,7 +9,7 @@ from pixel_quorum.curves.analysis.magnitudes import build_magnitudes_note
 from pixel_quorum.curves.analysis.row_settings import read_row_settings
 from pixel_quorum.curves.study import summarize_curves
 from pixel_quorum.reevaluation.baselines import Baseline
-from pixel_quorum.reevaluation.magnitudes import iter_magnitude_columns
+from pixel_quorum.reevaluation.quantities import iter_magnitude_columns
 from pixel_quorum.reevaluation.report import build_verdict_section
 from pixel_quorum.reevaluation.result import RegressionCheckResult
 from pixel_quorum.reevaluation.verdicts import DecisionRule, Quantity, decide_quantities
@@ -112,7 +112,7 @@ def test_regression_check_marks_the_metrics_of_heatmaps_and_the_share_in_boxes(t
     )
     html = str(build_verdict_section(result, []).html)
     assert "<th>auc of cam‡" in html and "<th>auc of search‡" not in html
-    assert "‡ These results" in html and "‡" not in result.to_text()
-    for text in (result.to_text(), result.to_markdown(), html):
+    assert "‡ These results" in html and "magnitudes" not in result.to_text()
+    for text in (result.to_markdown(), html):
         assert "them: moved of search; auc of cam. " in text and SENTENCE in text
         assert "the magnitudes of search are" in text

@@ -62,6 +62,7 @@ def judge_rows(
         images=len(now),
         strict=False,
         notes=check.notes,
+        details=check.details,
         changes=check.changes,
     )
 
@@ -183,7 +184,7 @@ def test_a_lost_class_among_many_does_not_pass(size, expected):
     assert objections == {"class_accuracy: 0": expected}
     assert expected == "regression" or result.images_needed > len(labels)
     listed = [title for title, *_ in result.build_table().rows if title.startswith("class_")]
-    assert "The 10 worst of 60" in result.to_text() and len(listed) == 10
+    assert "The 10 worst of 60" in result.to_markdown() and len(listed) == 10
 
 
 def test_a_single_mistake_in_a_small_class_passes():

@@ -20,8 +20,8 @@ from pixel_quorum.reevaluation.baseline_settings import list_baseline_evaluation
 from pixel_quorum.reevaluation.box_overlap import add_box_overlap
 from pixel_quorum.reevaluation.quantities import collect_quantities
 from pixel_quorum.reevaluation.result import RegressionCheckResult
+from pixel_quorum.reevaluation.tracked_values import log_history
 from pixel_quorum.reevaluation.verdicts import DecisionRule, Quantity, decide_quantity
-from pixel_quorum.runtime import tracking
 from pixel_quorum.studies.base.work import SCHEMA_VERSION
 from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
@@ -340,22 +340,28 @@ def test_wandb_receives_verdict_and_alert_and_its_failure_is_not_fatal(tmp_path,
         baselines.build_baseline(run, {}, name) for run, name in ((base, "main"), (other, "new"))
     ]
     result = build_result(*pair, decide_runs(other, base))
-    wandb_run = SimpleNamespace(summary={}, alerts=[], entity=None, dir=str(tmp_path / "files"))
-    wandb_run.finish = wandb_run.define_metric = lambda *arguments, **options: None
+    wandb_run = SimpleNamespace(
+        summary={}, alerts=[], entity=None, step=0, dir=str(tmp_path / "files")
+    )
+    wandb_run.finish = wandb_run.define_metric = wandb_run.log = lambda *arguments, **options: None
     wandb_run.config = SimpleNamespace(update=lambda *arguments, **options: None)
     wandb_run.alert = lambda **arguments: wandb_run.alerts.append(arguments)
     monkeypatch.setattr(wandb, "init", lambda **options: wandb_run)
     mode = {"mode": "offline", "project": "p", "entity": None, "group": None, "tags": []}
     mode["private"] = False
     settings = {"out": str(tmp_path / "g"), "tracking": mode}
-    tracking.log_verdict(settings, result.to_dict(), result.format_summary())
+    log_history(settings, [result.to_dict()])
     assert wandb_run.summary["verdict"] == "regression"
-    assert wandb_run.summary["auc/moxi, insertion"] == pytest.approx(0.1)
+    assert wandb_run.summary["auc/moxi, insertion_loss"] == pytest.approx(0.1)
+    assert wandb_run.summary["auc/moxi, insertion/insertion AUC"] == pytest.approx(0.4)
     (alert,) = wandb_run.alerts
     assert alert["level"] == "ERROR" and alert["title"].startswith("regression")
+    log_history(settings, [result.to_dict() | {"verdict": x} for x in ("regression", "pass")])
+    log_history(settings, [result.to_dict() | {"verdict": "inconclusive"}])
+    assert [alert["level"] for alert in wandb_run.alerts] == ["ERROR", "WARN"]
 
     def fail_to_connect(**options):
         raise OSError("no network")
 
     monkeypatch.setattr(wandb, "init", fail_to_connect)
-    tracking.log_verdict(settings, result.to_dict(), result.format_summary())
+    log_history(settings, [result.to_dict()] * 2)

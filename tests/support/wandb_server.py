@@ -10,7 +10,7 @@ from urllib.parse import quote, unquote
 
 
 class WandbServer(ThreadingHTTPServer):
-    """Collects the uploaded files by their paths, and the names of the completed artifacts."""
+    """Collects the uploaded files, the completed artifacts, and the lines of each run's history."""
 
     request_queue_size = 128
 
@@ -19,6 +19,7 @@ class WandbServer(ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.files: dict[str, bytes] = {}
         self.artifacts: set[str] = set()
+        self.histories: dict[str, dict[int, dict]] = {}
 
     def answer(self, operation: str, variables: dict) -> dict:
         """Return the data for a GraphQL request."""
@@ -59,6 +60,10 @@ class _Handler(BaseHTTPRequestHandler):
             body = gzip.decompress(body)
         if self.command == "PUT":
             self.server.files[unquote(self.path[1:])] = body
+        elif self.path.endswith("/file_stream"):
+            if chunk := (json.loads(body).get("files") or {}).get("wandb-history.jsonl"):
+                lines = enumerate(map(json.loads, chunk["content"]), start=chunk["offset"])
+                self.server.histories.setdefault(self.path.split("/")[-2], {}).update(lines)
         elif self.path == "/graphql":
             request = json.loads(body)
             try:

@@ -96,7 +96,7 @@ def _find_signs(settings: Mapping[str, Any], objectives: Collection[str]) -> dic
 
 def _has_optimised(work: Any, name: str, signs: Mapping[str, int]) -> bool:
     """Check whether a method has searched on the very curves by which it would be ranked."""
-    row = work.build_row("", "", (name, next(iter(signs))), None)
+    row = work.build_row("", "", *work.expected_rows[0])
     follows_order = signs.get("insertion") == 1 or signs.get("deletion") == -1
     searched = list_searched_maskings(work.methods[name], row["masking"])
     return follows_order and row["curve_masking"] in searched

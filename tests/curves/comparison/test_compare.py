@@ -10,9 +10,11 @@ import pytest
 from PIL import Image
 from scipy.stats import kendalltau, spearmanr
 
+from pixel_quorum.analysis.report.document import Output
 from pixel_quorum.attribution.metrics.direction import get_direction_sign
 from pixel_quorum.curves.comparison.agreement import (
-    build_agreement_table,
+    SIMILARITIES,
+    build_agreement_blocks,
     list_exceeded_thresholds,
     summarize_agreement,
 )
@@ -22,7 +24,9 @@ from pixel_quorum.curves.comparison.drift import (
     find_most_drifted_images,
 )
 from pixel_quorum.curves.comparison.matching import match_rows
+from pixel_quorum.curves.comparison.names import DriftNames
 from pixel_quorum.curves.comparison.order_similarity import Orders, compare_orders, compute_iou
+from pixel_quorum.curves.comparison.reused_heatmaps import find_reused_heatmaps
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config.composition import load_preset
 from tests.support.commands import run_job_inline
@@ -44,19 +48,28 @@ def compare_runs(run, other_run, **options):
     return rows, summarize_agreement(rows, **SUMMARY_OPTIONS)
 
 
+def format_agreements(agreements):
+    names = ("out", "against")
+    return build_agreement_blocks(agreements, DriftNames(), names, Output.TERMINAL).to_text()
+
+
+def get_similarities(agreement):
+    return {name: agreement[name] for name in SIMILARITIES}
+
+
 def test_identical_rows_agree_despite_different_fingerprints(tmp_path):
     pairs = match_rows(write_run(tmp_path / "one", "f"), write_run(tmp_path / "two", "g"))
     rows = compute_drift(pairs, 0.5)
     (agreement,) = summarize_agreement(rows, **SUMMARY_OPTIONS)
-    assert agreement.n == 3 and set(agreement.similarities.values()) == {1.0}
+    assert agreement["n"] == 3 and set(get_similarities(agreement).values()) == {1.0}
     assert (
-        agreement.difference,
-        agreement.low,
-        agreement.high,
-        agreement.largest,
-        agreement.loss,
+        agreement["difference"],
+        agreement["low"],
+        agreement["high"],
+        agreement["largest"],
+        agreement["loss"],
     ) == (0,) * 5
-    assert (agreement.flips, agreement.wrong, agreement.right) == (0, 0, 0)
+    assert (agreement["flips"], agreement["wrong"], agreement["right"]) == (0, 0, 0)
     assert pairs.unmatched == ({}, {}) and pairs.format_notes(("one", "two")) == []
     assert find_most_drifted_images(rows, 9) == []
 
@@ -70,7 +83,7 @@ def test_a_rounding_error_is_no_change_at_any_scale(tmp_path, value, other_value
         write_run(tmp_path / "two", "g", auc_probability=other_value),
     )
     assert len(find_most_drifted_images(drift, 9)) == n_changed
-    assert agreement.difference == pytest.approx(value - other_value, abs=0, rel=1e-6)
+    assert agreement["difference"] == pytest.approx(value - other_value, abs=0, rel=1e-6)
 
 
 def test_the_terminal_warns_first_and_the_report_names_metrics_as_the_runs_do(tmp_path, capsys):
@@ -94,9 +107,9 @@ def test_the_terminal_warns_first_and_the_report_names_metrics_as_the_runs_do(tm
             parts.append((rows, stored))
         write_parts(tmp_path / out, *parts)
     assert run_job_inline("compare", f"out={tmp_path}/one", f"against={tmp_path}/two") == 0
-    warning, heading, *lines = capsys.readouterr().out.splitlines()
+    warning, _, _, heading, *lines = capsys.readouterr().out.splitlines()
     assert warning.startswith("warning") and "target is label" in warning
-    assert heading.startswith("method") and any(line.startswith("gradcam") for line in lines)
+    assert heading.startswith("metric") and any(line.startswith("Grad-CAM") for line in lines)
     page = (tmp_path / "one" / "report" / "drift.html").read_text()
     differences, orders = re.findall("<table.*?</table>", page, re.DOTALL)[:2]
     assert re.findall(r"<tr[^>]*>\s*<td>([^<]*)<td>([^<]*)", differences) == [
@@ -113,7 +126,7 @@ def test_difference_on_a_single_image_has_no_interval(tmp_path):
         _, agreements = compare_runs(
             run, write_run(tmp_path / f"two{keys}", keys=keys, auc_probability=0.6)
         )
-        assert f"-1.00e-01 {interval_text}" in build_agreement_table(agreements).to_markdown()
+        assert f"-1.00e-01 {interval_text}" in format_agreements(agreements)
 
 
 def test_agreement_matches_a_worked_example(tmp_path):
@@ -125,7 +138,7 @@ def test_agreement_matches_a_worked_example(tmp_path):
     drift, (agreement,) = compare_runs(
         run, write_parts(tmp_path / "two", (rows, make_provenance("g")))
     )
-    assert agreement.similarities == pytest.approx(
+    assert get_similarities(agreement) == pytest.approx(
         {
             "same_order": 0.5,
             "same_picks": 0.75,
@@ -136,9 +149,11 @@ def test_agreement_matches_a_worked_example(tmp_path):
             "kendall": (4 / 6 + 1) / 2,
         }
     )
-    assert agreement.difference == pytest.approx(-0.1) and agreement.largest == pytest.approx(0.2)
-    assert agreement.loss == pytest.approx(0.1) and agreement.low < -0.1 < agreement.high
-    assert (agreement.flips, agreement.wrong, agreement.right) == (0.5, 0, 1)
+    assert agreement["difference"] == pytest.approx(-0.1) and agreement["largest"] == pytest.approx(
+        0.2
+    )
+    assert agreement["loss"] == pytest.approx(0.1) and agreement["low"] < -0.1 < agreement["high"]
+    assert (agreement["flips"], agreement["wrong"], agreement["right"]) == (0.5, 0, 1)
     ((image_id, (row,)),) = find_most_drifted_images(drift, 9)
     assert image_id == ("s.tar", "a") and row["flipped"]
     assert (row["prediction"], row["against_prediction"]) == (1, 2)
@@ -150,9 +165,12 @@ def test_swapping_the_runs_negates_the_difference(tmp_path):
         write_run(tmp_path / "two", "g", keys="cde", seed=1),
     )
     (_, (forward,)), (_, (backward,)) = compare_runs(run, other_run), compare_runs(other_run, run)
-    assert forward.similarities == backward.similarities and forward.n == backward.n == 2
-    assert forward.difference == pytest.approx(-backward.difference)
-    assert forward.low == pytest.approx(-backward.high)
+    assert (
+        get_similarities(forward) == get_similarities(backward)
+        and forward["n"] == backward["n"] == 2
+    )
+    assert forward["difference"] == pytest.approx(-backward["difference"])
+    assert forward["low"] == pytest.approx(-backward["high"])
     pairs = match_rows(run, other_run)
     assert pairs.unmatched == ({"moxi": 2}, {"moxi": 1})
     assert pairs.format_notes(("one", "two")) == [
@@ -226,9 +244,9 @@ def test_models_in_one_directory_are_compared_with_where_and_across(tmp_path):
     with pytest.raises(UsageError, match=r"model is v2 and v1\. Add across=\[model\] to compare"):
         match_rows(mixed_run, mixed_run, where=where)
     rows, (agreement,) = compare_runs(mixed_run, mixed_run, where=where, across=["model"])
-    assert agreement.labels["model"] == "v2" and agreement.labels["against_model"] == "v1"
+    assert agreement["model"] == "v2" and agreement["against_model"] == "v1"
     assert rows["against_fingerprint"].to_pylist() == ["f"] * 3
-    assert "against model" in build_agreement_table([agreement]).heads
+    assert "against model" in format_agreements([agreement])
     with pytest.raises(UsageError, match="two settings for the same images: model is v1 and v2"):
         match_rows(mixed_run, mixed_run, across=["model"])
     with pytest.raises(UsageError, match=r"across=\['modle'\]: Runs cannot .* Use one of model"):
@@ -273,12 +291,12 @@ def test_metrics_without_a_curve_are_compared_by_value(tmp_path):
         write_metric_run(tmp_path / "two", "g", 0.5),
     )
     rows, (agreement,) = compare_runs(run, other_run)
-    assert agreement.measure == "mu_fidelity"
-    assert agreement.difference == -0.25
-    assert agreement.loss == 0.25
+    assert agreement["measure"] == "mu_fidelity"
+    assert agreement["difference"] == -0.25
+    assert agreement["loss"] == 0.25
     assert rows["iou"].null_count == rows["auc_difference"].null_count == 3
-    assert "+0.00" not in build_agreement_table([agreement]).to_text()
-    assert "-2.50e-01" in build_agreement_table([agreement]).to_text()
+    assert "+0.00" not in format_agreements([agreement])
+    assert "-2.50e-01" in format_agreements([agreement])
 
 
 @pytest.mark.parametrize(
@@ -378,7 +396,7 @@ def test_compare_writes_its_files_and_exits_with_3_beyond_a_threshold(tmp_path, 
     rows = pq.read_table(tmp_path / "one" / "drift.parquet")
     assert rows.schema.names == DRIFT_SCHEMA.names and len(rows) == 2
     assert (tmp_path / "one" / "drift.csv").read_text().count("\n") == 2
-    assert (tmp_path / "one" / "drift.md").read_text().startswith("| method | objective |")
+    assert (tmp_path / "one" / "drift.md").read_text().count("| 2 | 0.700 | 0.500 | -2.00e-01") == 1
     page = (tmp_path / "one" / "report" / "drift.html").read_text()
     assert "1 of 2 images changed" in page and "a: moxi, insertion" in page
     assert page.count("data:image/webp") == 4 and "b: moxi" not in page
@@ -407,7 +425,8 @@ def test_the_same_stored_heatmap_is_not_compared_between_two_checkpoints(tmp_pat
         return write_parts(tmp_path / weights, (rows, make_provenance(weights)))
 
     old, new, same = map(write_checkpoint, ("old", "new", "same"), ("12", "13", "12"), strict=True)
-    pairs, (note,) = match_rows(new, old, across=["model"]).drop_reused_heatmaps()
-    assert compute_drift(pairs, 0.5)["key"].to_pylist() == ["b"] and "moxi is not compared" in note
-    with pytest.raises(UsageError, match="same stored heatmaps"):
-        match_rows(same, old, across=["model"]).drop_reused_heatmaps()
+    for run, expected in ((new, [True, False]), (same, [True, True])):
+        is_reused_P, (note,) = find_reused_heatmaps(match_rows(run, old, across=["model"]), {})
+        assert is_reused_P.tolist() == expected and "moxi is not tested" in note
+    with pytest.raises(UsageError, match="stored heatmaps are those of an earlier checkpoint"):
+        run_job_inline("compare", f"out={same.out}", f"against={old.out}", "across=[model]")

@@ -1,5 +1,6 @@
 """Test how methods are compared by quality and cost, and how the recommendation is presented."""
 
+import csv
 from itertools import permutations
 from pathlib import Path
 
@@ -8,6 +9,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from pixel_quorum.analysis.statistics.score_array import ScoreArray
 from pixel_quorum.curves.recommendation.advice import Recommendation
 from pixel_quorum.curves.recommendation.measurements import Measurements, collect_measurements
 from pixel_quorum.curves.recommendation.race import (
@@ -16,7 +18,10 @@ from pixel_quorum.curves.recommendation.race import (
     list_worthwhile_methods,
 )
 from pixel_quorum.curves.recommendation.rounds import choose_curve_masking
+from pixel_quorum.errors import UsageError
 from pixel_quorum.jobs import recommend
+from tests.support import pets
+from tests.support.commands import run_job_inline
 from tests.support.processes import run_job
 
 NAMES = ("random", "cam", "shap", "fast", "exact")
@@ -32,10 +37,14 @@ def draw_qualities(n: int, means: tuple[float, ...], seed: int = 0, spread: floa
     }
 
 
+def build_array(qualities: dict) -> ScoreArray[str]:
+    return ScoreArray.from_values(qualities, np.arange(len(next(iter(qualities.values())))))
+
+
 def test_each_method_is_compared_with_the_best_cheaper_method() -> None:
     race = Race(names=NAMES, margin=0.02, alpha=0.05, rounds=1)
     comparisons = race.compare_methods(
-        draw_qualities(100, (0.3, 0.45, 0.45, 0.6, 0.601), spread=0.02)
+        build_array(draw_qualities(100, (0.3, 0.45, 0.45, 0.6, 0.601), spread=0.02))
     )
     assert [comparison.verdict for comparison in comparisons] == [
         "better",
@@ -52,7 +61,7 @@ def test_only_undecided_methods_get_more_images() -> None:
     race = Race(names=NAMES, margin=0.02, alpha=0.05, rounds=5)
     qualities = draw_qualities(128, (0.3, 0.5, 0.52, 0.8, 0.6))
     comparisons = race.compare_methods(
-        {name: quality_n[:8] for name, quality_n in qualities.items()}
+        build_array({name: quality_n[:8] for name, quality_n in qualities.items()})
     )
     assert list_undecided_methods(comparisons) == ["cam", "shap"], "the others are far apart"
     undecided = list_undecided_methods(comparisons)
@@ -65,7 +74,7 @@ def test_only_undecided_methods_get_more_images() -> None:
             name: np.pad(quality_n, (0, 128 - len(quality_n)), constant_values=np.nan)
             for name, quality_n in measured.items()
         }
-        comparisons = race.compare_methods(padded)
+        comparisons = race.compare_methods(build_array(padded))
     assert comparisons[1].gain.n > 8 == comparisons[2].gain.n
 
 
@@ -77,7 +86,7 @@ def test_equal_methods_win_at_most_at_the_rate_alpha() -> None:
         qualities = draw_qualities(128, (0.5, 0.5), seed)
         for n in (8, 16, 32, 64, 128):
             (comparison,) = race.compare_methods(
-                {name: quality_n[:n] for name, quality_n in qualities.items()}
+                build_array({name: quality_n[:n] for name, quality_n in qualities.items()})
             )
             if comparison.verdict != "open":
                 n_false_wins += comparison.verdict == "better"
@@ -103,29 +112,28 @@ def test_measurements_average_both_aucs_and_count_a_shared_order_once() -> None:
     for result_row in rows:  # The curves have followed other orders than the methods.
         result_row |= {"method_order": result_row["order"], "order": [0, 1]}
     measurements = collect_measurements(
-        pa.Table.from_pylist(rows), {"cam": "f", "fast": "g"}, ("insertion", "deletion")
+        pa.Table.from_pylist(rows), {"cam": "f", "fast": "g"}, {"insertion": 1, "deletion": -1}
     )
-    assert measurements.get_quality_arrays()["cam"] == pytest.approx([0.8, np.nan], nan_ok=True)
-    assert measurements.get_quality_arrays()["fast"] == pytest.approx([0.9, np.nan], nan_ok=True)
-    assert measurements.compute_mean_forwards("cam") == 7
-    assert measurements.compute_mean_forwards("fast") == 14
-    assert measurements.compute_mean_seconds("fast") == 0.5
+    assert measurements.quality["cam"] == pytest.approx([0.8, np.nan], nan_ok=True)
+    assert measurements.quality["fast"] == pytest.approx([0.9, np.nan], nan_ok=True)
+    assert measurements.forwards["cam"] == 7
+    assert measurements.forwards["fast"] == 14
+    assert measurements.device_s["fast"] == 0.5
 
 
 def test_recommendation_does_not_depend_on_the_order_of_methods() -> None:
     """Methods of equal cost are sorted by quality, and then by name."""
     quality = {"cheap": 0.2, "good": 0.9, "better": 0.91, "alike": 0.91, "dear": 0.5}
     cost = {"cheap": 1, "dear": 9} | dict.fromkeys(("good", "better", "alike"), 4)
-    images = [("d", "s", str(i)) for i in range(12)]
     outcomes = set()
     for names in permutations(quality):
         measurements = Measurements(
-            quality={name: dict.fromkeys(images, quality[name]) for name in names},
-            forwards={name: dict.fromkeys(images, cost[name]) for name in names},
+            quality=build_array({name: np.full(12, quality[name]) for name in names}),
+            forwards=cost,
         )
         ordered = measurements.sort_by_cost(names)
         comparisons = Race(names=ordered, margin=0.02, alpha=0.05, rounds=1).compare_methods(
-            measurements.get_quality_arrays()
+            measurements.quality
         )
         recommendation = Recommendation(
             names=ordered,
@@ -140,16 +148,10 @@ def test_recommendation_does_not_depend_on_the_order_of_methods() -> None:
 
 
 def test_intervals_stay_within_the_possible_range() -> None:
-    images = [("d", "s", str(i)) for i in range(2)]
-    quality = {
-        "random": dict(zip(images, (0.02, 0.1), strict=True)),
-        "fast": dict.fromkeys(images, 0.9),
-    }
-    measurements = Measurements(
-        quality=quality, forwards=dict.fromkeys(quality, dict.fromkeys(images, 1))
-    )
+    quality = build_array({"random": [0.02, 0.1], "fast": [0.9, 0.9]})
+    measurements = Measurements(quality, dict.fromkeys(quality.labels, 1))
     race = Race(names=["random", "fast"], margin=0.02, alpha=0.05, rounds=3)
-    comparisons = race.compare_methods(measurements.get_quality_arrays())
+    comparisons = race.compare_methods(measurements.quality)
     recommendation = Recommendation(
         names=["random", "fast"],
         comparisons=comparisons,
@@ -205,3 +207,18 @@ def test_the_curves_use_a_masking_that_no_search_has_used(tmp_path, masking, exp
 def test_a_search_under_two_maskings_is_scored_under_a_third(tmp_path):
     settings = recommend.main.settings(["dataset=demo", "+methods=moxi_robust", f"out={tmp_path}"])
     assert choose_curve_masking(settings)["_target_"].endswith("LinearImputation")
+
+
+@pytest.mark.usefixtures("one_thread")
+def test_a_search_is_not_ranked_on_the_curves_that_it_has_optimised(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    pets.save_pets(Path("pets"), [{"name": "cat"}, {"name": "dog"}] * 5, with_boxes=False)
+    arguments = ("recommend", "pets", *pets.SETTINGS, "model.weights=null", "plugins=[tests]")
+    arguments += ("methods=[random_0,moxi_fast]", "label_check=skip", "margin=0", "out=run")
+    assert run_job_inline(*arguments, "curve_maskings=[zero]") == 0
+    output = capsys.readouterr().out
+    random, search = csv.DictReader(Path("run/recommendation.csv").read_text().splitlines())
+    assert float(search["worth"]) > float(random["worth"]) + 0.05
+    assert "use random_0" in output and "not ranked: moxi_fast" in output and not search["verdict"]
+    with pytest.raises(UsageError, match="compares the areas under curves"):
+        run_job_inline(*arguments, "metrics=[sparseness]")

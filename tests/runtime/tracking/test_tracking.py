@@ -392,35 +392,15 @@ def test_tracking_errors_become_warnings(tmp_path, monkeypatch, caplog):
     assert not records.read_records(directory)
 
 
-def test_verdicts_other_than_pass_send_an_alert(tmp_path, monkeypatch):
+def test_a_cell_that_gains_a_method_keeps_its_run(tmp_path, monkeypatch):
     use_recording_tracker(monkeypatch)
-    quantity = {
-        "kind": "auc",
-        "subject": "moxi",
-        "mean": 0.1,
-        "low": 0.0,
-        "high": 0.2,
-        "word": "ok",
-    }
-    verdict = {"verdict": "pass", "images": 3, "needed": 9, "quantities": [quantity]}
-    verdict |= {"baseline": "b", "checkpoint": "c"}
-    settings = {"out": str(tmp_path), "tracking": OFFLINE}
-    for outcome in ("pass", "regression", "inconclusive"):
-        lines = [f"it is a {outcome}", "because"]
-        tracking.log_verdict(settings, verdict | {"verdict": outcome}, lines)
-    alerts = [
-        call
-        for recorder in RecordingTracker.opened
-        for call in recorder.calls
-        if call[0] == "send_alert"
-    ]
-    assert alerts == [
-        ("send_alert", "it is a regression", "because", "ERROR"),
-        ("send_alert", "it is a inconclusive", "because", "WARN"),
-    ]
-    assert RecordingTracker.opened[0].calls[0][1]["auc/moxi_low"] == 0.0
-    tracking.log_sweep_cell(settings, {"masking": "zero"}, {"moxi": 0.5})
-    assert RecordingTracker.opened[-1].config == {"sweep": {"masking": "zero"}}
+    settings, options = {"out": str(tmp_path), "tracking": OFFLINE}, {"masking": "zero"}
+    for fingerprints in ("a", "ab", "ab", "c"):
+        scores = dict.fromkeys(fingerprints, 0.5)
+        tracking.log_sweep_cell(settings, options, scores, [], set(fingerprints))
+    first, extended, other = RecordingTracker.opened
+    assert first.id == extended.id != other.id and first.config == {"sweep": options}
+    assert extended.calls[0] == ("log_history", [{"a": 0.5, "b": 0.5}])
 
 
 def test_progress_watcher_reports_each_change_once(tmp_path):
