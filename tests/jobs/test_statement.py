@@ -153,13 +153,15 @@ def test_a_run_of_only_pixel_curves_states_no_patches():
 
 
 @pytest.mark.thorough
-def test_a_regression_check_states_its_own_checkpoint(without_report):
+def test_a_regression_check_states_its_own_checkpoint():
     capture("run", "report=false", *DATA, *NETWORK, STATED, "methods=[random_0]", "out=promoted")
     check_arguments = ("baseline=main", "plugins=[tests]")
     capture("reevaluate", *check_arguments, "promote=true", "out=promoted")
-    with redirect_stdout(io.StringIO()) as output:
-        run_job_inline("reevaluate", *check_arguments, "model.weights=other.pth", "out=night")
-    assert "the weights other.pth [given]" in find_statement(output.getvalue())
+    run_job_inline(
+        "reevaluate", *check_arguments, "model.weights=other.pth", "out=night", "gallery=0"
+    )
+    page = Path("night/report/reevaluation.html").read_text()
+    assert "the weights other.pth [given]" in page.partition("What was assumed")[2]
 
 
 @pytest.mark.thorough

@@ -16,7 +16,7 @@ from ...core.components.run_settings import select_row_settings
 from ...core.storage import Storage
 from ...core.storage.provenance import StoredSettings
 from ...core.system.credentials import redact_secrets
-from ...core.system.share_links import hide_links
+from ...core.system.share_links import hide_links, note_links
 from ...studies.base import StudySummary
 
 ALSO_LOGGED = ("out", "plugins", "until", "names", "display_names")
@@ -118,8 +118,9 @@ def name_checkpoints(results: Iterable[StoredSettings]) -> dict[str, str]:
 
 def name_weights_file(model: Mapping[str, Any]) -> str:
     """Return the last part of the setting `weights` of a model, without the query of a URL."""
-    location = hide_links(redact_secrets(str(model.get("weights") or "")))
-    return posixpath.basename(location.partition("?")[0].rstrip("/"))
+    location = redact_secrets(str(model.get("weights") or ""))
+    note_links(location)
+    return posixpath.basename(hide_links(location).partition("?")[0].rstrip("/"))
 
 
 def merge_settings(configs: Sequence[Any]) -> Any:

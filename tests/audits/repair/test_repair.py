@@ -134,7 +134,9 @@ def test_the_output_names_the_next_command_and_no_internal_selection(tmp_path, c
 
     arguments = (f"baseline={out}", f"out={tmp_path / 'nightly'}", "tolerance.auc=null", PLUGINS)
     run_job_inline("reevaluate", *arguments, "gallery=0")
-    checked = capsys.readouterr().out
+    checked = (
+        (tmp_path / "nightly/report/reevaluation.html").read_text().partition('id="images"')[0]
+    )
     assert "context-0: When the object is hidden" in checked
     key_lists = {Path(path).name for path in re.findall(r"dataset\.keys=([^\s,)]+)", checked)}
     assert key_lists == {"pinned.txt"}
