@@ -27,7 +27,7 @@ methods:
   rise_players: {forwards: 300}  # Cheaper settings than the method's defaults.
 target: prediction  # The class to explain: prediction | label | a class index or name
 metrics: [regions]  # A list with the one metric of this command.
-curve_maskings: []  # The one masking of the curves, as in 'curve_maskings=[donors]'. The default is one that no search has used: blur, or zero if masking is blur or token_drop.
+curve_maskings: []  # The one masking of the curves, as in 'curve_maskings=[donors]'. The default is one that no search has used: blur, or zero if masking is blur or token_drop. Under its own masking, a search is listed but not ranked.
 curve_points: null  # This command needs whole curves.
 orders: null  # Another model's run directory. Its orders are scored on this model, and no method is run.
 engine:

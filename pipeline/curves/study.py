@@ -31,6 +31,7 @@ from ..core.storage import RunDir
 from ..core.system.counts import format_count
 from ..core.system.terminal import ProgressLines
 from ..data.stored_images import TABLE_STEM
+from ..errors import UsageError
 from ..studies.base import AggregationOptions, CellScore, Study, StudySummary
 from ..studies.base.work import build_methods
 from .analysis.aggregate import (
@@ -180,7 +181,7 @@ def _collect_tables(views: ResultViews) -> dict[str, TableBlock]:
     """Return the tables by the stems of their files."""
     aggregate, subject = views.aggregate, views.aggregate.subject.text
     tables = {name: view.table for name, view in views.sections.items() if view.table.rows}
-    tables |= build_further_tables(views) | views.pair_tables | views.agreement_tables
+    tables |= {**build_further_tables(views), **views.pair_tables, **views.agreement_tables}
     trackers = dict.fromkeys([*views.sections, "interactions", "pairs"], Output.TRACKER)
     trackers |= dict.fromkeys(views.masking_tables, Output.ANY_TRACKER)
     blocks = {
@@ -245,6 +246,11 @@ def is_more_better(
     measure = get_measure_name(metric)
     directions = get_declared_directions(metric)
     signs = {get_direction_sign(measure, name, directions, column) for name in objectives}
+    if 0 in signs:
+        raise UsageError(
+            f"sweep.direction=null: The metric {measure} does not say whether more is better. Set "
+            "sweep.direction to maximize or minimize, or declare the metric's `more_is_better`."
+        )
     return signs == {1} if len(signs) == 1 else None
 
 

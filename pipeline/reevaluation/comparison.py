@@ -205,9 +205,7 @@ def _build_result(
     return RegressionCheckResult(
         baseline=sides[0],
         checkpoint=sides[1],
-        verdicts=decide_quantities(
-            quantities, DecisionRule(confidence=config.confidence, power=config.power)
-        ),
+        verdicts=decide_quantities(quantities, build_rule(config)),
         images=n_images,
         strict=config.strict,
         details=check.details,
@@ -216,6 +214,11 @@ def _build_result(
         flips=check.flips,
         file=tracking.name_weights_file(config.model),
     )
+
+
+def build_rule(config: ReevaluateConfig) -> DecisionRule:
+    """Select the statistical settings of a check."""
+    return DecisionRule(confidence=config.confidence, power=config.power)
 
 
 def _identify_outcomes(check: PredictionCheck) -> dict[str, Any]:
@@ -312,9 +315,7 @@ def _check_classifier(
             read_inherited_groups(config.out, earlier.weights).threshold,
         )
         pairs = pair_predictions(baseline_rows, read_earlier(earlier), thresholds)
-        return tests.is_healthy(
-            pairs, target, DecisionRule(confidence=config.confidence, power=config.power)
-        )
+        return tests.is_healthy(pairs, target, build_rule(config))
 
     shortcuts = check_shortcuts(
         config.out,

@@ -32,15 +32,17 @@ def add_to_history(directory: str, record: HistoryRecord) -> tuple[list[HistoryR
     """Write a record. If the history has a record with the same fingerprint, keep its first time.
 
     It returns all records, the oldest first, and whether the record is new.
+    A new record comes last, whatever the clocks of earlier checks have said.
     """
-    records = {stored["address"]: stored for stored in read_history(directory)}
+    earlier = sorted(read_history(directory), key=lambda stored: stored["first"])
+    records = {stored["address"]: stored for stored in earlier}
     fingerprint = record["address"]
     is_new = fingerprint not in records
     records[fingerprint] = {**record, "first": records.get(fingerprint, record)["first"]}
     storage = Storage(directory)
     content = f"{json.dumps(records[fingerprint], indent=1)}\n".encode()
     storage.write(storage.path(f"{fingerprint}.json"), content)
-    return sorted(records.values(), key=lambda stored: stored["first"]), is_new
+    return list(records.values()), is_new
 
 
 def read_history(directory: str) -> list[HistoryRecord]:

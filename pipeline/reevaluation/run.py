@@ -45,6 +45,7 @@ from .checkpoint_model import match_baseline, override_model
 from .comparison import (
     Check,
     CheckInputs,
+    build_rule,
     compare_with_baseline,
     compare_with_findings_baseline,
 )
@@ -103,7 +104,7 @@ def _save_check(config: ReevaluateConfig, check: Check) -> tuple[list[HistoryRec
     """Write the verdict and the report, and add the check to the history, as `add_to_history`."""
     result = check.result
     # The two constants are part of every stored address, so a repeated check still finds its own.
-    rule = {"confidence": config.confidence, "power": config.power, "resamples": 2000, "seed": 0}
+    rule = vars(build_rule(config)) | {"resamples": 2000, "seed": 0}
     inputs = check.inputs | {"tolerance": resolve_tolerances(config.tolerance)[0], "rule": rule}
     now = datetime.now(UTC).isoformat(timespec="seconds")
     history, is_new = add_to_history(

@@ -1,9 +1,7 @@
 """Summarise an audit. Other packages reach this through `STUDY`."""
 
 import math
-from collections.abc import Mapping
 from functools import partial
-from typing import Any
 
 from ...analysis.report.document import Document, Output, Pictures, TableBlock, Text
 from ...analysis.report.tables import Table, format_image_count, format_interval, format_number
@@ -63,13 +61,6 @@ def summarize_audit(run: RunDir, options: AggregationOptions) -> StudySummary:
     )
 
 
-def is_larger_better(
-    settings: Mapping[str, Any], column: str, objective: str | None, method: str | None
-) -> bool:
-    """Return True for the probabilities that evidence gives, and False for costs."""
-    return column in ("evidence_probability", "second_probability")
-
-
 def _format_text(summary: Summary, *, with_title: bool) -> str:
     """Return the headline and the results of one group of rows, for the terminal."""
     title = f"{summary['title']}: " if with_title else ""
@@ -108,9 +99,4 @@ def _build_map_table(aggregate: AuditAggregate) -> Table:
     return Table(headings, rows)
 
 
-STUDY = Study(
-    kind=AUDIT,
-    aggregate=summarize_audit,
-    is_more_better=is_larger_better,
-    concluded_by="audits.conclusion",
-)
+STUDY = Study(kind=AUDIT, aggregate=summarize_audit, concluded_by="audits.conclusion")

@@ -1,9 +1,7 @@
 """Summarise the findings of a run. Other packages reach this through `STUDY`."""
 
-from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
 from ...analysis.report.document import Document, Output, Pictures, TableBlock, Text
 from ...analysis.report.tables import wrap_text
@@ -42,12 +40,6 @@ def summarise_findings(run: RunDir, options: AggregationOptions) -> StudySummary
         linked_images=list_linked_images(stored),
         results=stored,
     )
-
-
-def is_larger_better(
-    settings: Mapping[str, Any], column: str, facet: str | None, method: str | None
-) -> None:
-    """Return None, because no column of this study measures the quality of a method."""
 
 
 def _build_document(stored: StoredFindings, confidence: float) -> Document:
@@ -94,9 +86,4 @@ def _build_document(stored: StoredFindings, confidence: float) -> Document:
     )
 
 
-STUDY = Study(
-    kind=EVIDENCE,
-    aggregate=summarise_findings,
-    is_more_better=is_larger_better,
-    concluded_by="audits.conclusion",
-)
+STUDY = Study(kind=EVIDENCE, aggregate=summarise_findings, concluded_by="audits.conclusion")

@@ -59,7 +59,7 @@ def build_tracker_charts(verdict: Verdict) -> dict[str, TableBlock]:
         for x, y, count, _ in (() if verdict.is_multi_label else _iter_confusion_cells(verdict))
         if x in shown
     ]
-    columns = ("name", "accuracy", "low", "high", "images")
+    columns: list[str] = ["name", "accuracy", "low", "high", "images"]
     blocks = {"confusion_matrix": build_record_block(matrix[:MAX_TRACKED_CELLS], plot="matrix")}
     bars = {"classes": _list_class_intervals(verdict), "groups": _list_group_intervals(verdict)}
     for name, intervals in bars.items():

@@ -104,7 +104,7 @@ def choose_checkpoint(
         sentences = ["No checkpoint can be chosen, because they share no labelled image."]
     title = f"The checkpoints, compared on {len(shared):,} labelled images"
     table = Table(list(HEADS), list(map(_format_row, records)), title, records)
-    folders = ", ".join(record["out"] for record in records)
+    folders = ", ".join(candidate.record["out"] for candidate in candidates)
     remark = f"Differences are in points. Each checkpoint has its own report in {folders}."
     document = Document(
         {

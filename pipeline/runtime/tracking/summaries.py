@@ -137,7 +137,7 @@ def log_sweep_cell(
         has_other_model = any(x.startswith("model") for x in swept_options.keys() - shown.keys())
         words.append((has_other_model and checkpoint.get("weights")) or record.base[:8])
     options = replace(options, run_label=", ".join(words))
-    _log_values(options, record, config, [checkpoint | dict(scores)])
+    _log_values(options, record, config, checkpoint | dict(scores))
 
 
 def log_checks(
@@ -162,7 +162,7 @@ def log_repair(settings: Mapping[str, Any], fingerprint: str, values: Mapping[st
     if options.private:  # The longer keys name classes and groups.
         values = {name: value for name, value in values.items() if name.count("/") < 2}
     record = RunRecord(job="repair", base=content_id, content=content_id)
-    _log_values(options, record, config, [values])
+    _log_values(options, record, config, values)
 
 
 def _list_stored_settings(
@@ -175,10 +175,10 @@ def _log_values(
     options: TrackingOptions,
     record: RunRecord,
     config: Mapping[str, Any],
-    steps: Sequence[Mapping[str, Any]],
+    values: Mapping[str, Any] | Sequence[Mapping[str, Any]],
     alert: Alert | None = None,
 ) -> None:
-    """Log values and an optional alert to the run of a record, whose ID and mode are chosen here.
+    """Log final values or their steps to the run of a record, whose ID and mode are chosen here.
 
     Nothing happens if tracking is disabled or the content is already logged.
     """
@@ -189,7 +189,10 @@ def _log_values(
             return
         record = replace(record, id=_claim_run(options, record), mode=options.mode)
         with _open_run(options, record, config) as tracker:
-            tracker.log_history(steps)
+            if isinstance(values, Mapping):
+                tracker.numbers(values)
+            else:
+                tracker.log_history(values)
             if alert is not None:
                 tracker.send_alert(*alert)
 

@@ -59,7 +59,7 @@ class Study:
         is_more_better: Takes the settings of an evaluation, a column, a facet and a method name,
             and returns whether higher values of the column are better in the rows of that facet
             and method. A facet or method of None means all of them. The result is None if those
-            rows do not all have the same direction.
+            rows do not all have the same direction. Only an adaptive sweep asks.
         concluded_by: The module whose function `conclude` combines this study with others.
         aggregate_table_first: Does the same as `aggregate`, and passes its table to a function
             as soon as that is known.
@@ -67,7 +67,9 @@ class Study:
 
     kind: RowKind
     aggregate: Callable[[RunDir, AggregationOptions], StudySummary]
-    is_more_better: Callable[[Mapping[str, Any], str, str | None, str | None], bool | None]
+    is_more_better: Callable[[Mapping[str, Any], str, str | None, str | None], bool | None] = (
+        lambda *_: None
+    )
     concluded_by: str | None = None
     aggregate_table_first: Callable[[RunDir, AggregationOptions, OnTable], StudySummary] | None = (
         None

@@ -400,7 +400,7 @@ def test_a_cell_that_gains_a_method_keeps_its_run(tmp_path, monkeypatch):
         tracking.log_sweep_cell(settings, options, scores, [], set(fingerprints))
     first, extended, other = RecordingTracker.opened
     assert first.id == extended.id != other.id and first.config == {"sweep": options}
-    assert extended.calls[0] == ("log_history", [{"a": 0.5, "b": 0.5}])
+    assert extended.calls[0] == ("numbers", {"a": 0.5, "b": 0.5})
 
 
 def test_progress_watcher_reports_each_change_once(tmp_path):
