@@ -73,7 +73,6 @@ def main(settings: dict[str, Any]) -> None:
             on_progress=on_progress,
         )
     print(summarize_packing(plan, describe_reader(reader)), flush=True)
-    _print_files("were left out because they are not images", getattr(reader, "left_out", ()))
     _print_files("were left out because they are listed but do not exist", plan.missing_images)
     out = Storage(config.out)
     with show_progress("packed", plan.n_images) as on_progress:

@@ -190,7 +190,7 @@ def test_array_files_are_read_if_a_folder_has_no_image_files(tmp_path):
     Image.fromarray(PIXELS).save(tmp_path / "a.png")
     folder = Folder(root=str(tmp_path))
     assert [entry.extension for entry in folder.entries()] == ["png"]
-    assert folder.left_out == [f"{tmp_path}/a.npy"]
+    assert folder.describe().left_out == [("a.npy", "not an image")]
 
 
 @pytest.fixture(scope="module")

@@ -63,8 +63,6 @@ def build_tar(keys, sizes, form) -> tuple[bytes, dict[str, dict[str, tuple[int, 
 def scan_samples(content: bytes) -> dict[str, tuple[dict, str | None]]:
     file = RangeReader(len(content), "s", lambda start, end: content[start:end], 4096)
     batch, meta = scan_index_content("x.tar", file)
-    if meta["problems"]:
-        raise UsageError(meta["problems"][0])
     extensions = meta["extensions"]
     return {
         row["key"]: (

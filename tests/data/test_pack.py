@@ -390,10 +390,9 @@ def test_skipped_and_unreadable_files_are_counted_and_named(tmp_path, capsys):
         manifest = run_pack(root, tmp_path / "out")
         output = capsys.readouterr().out
         assert manifest["samples"] == 4 and "4 packed" in output and "duplicates" not in output
-        left_out = "3 files were left out because they are not images"
-        assert f"{left_out}:\n  {root}/.cache/\n  {root}/clip.mov\n" in output
+        assert "left out: .cache/: " in output and "left out: clip.mov: not an image" in output
         assert "1 files were packed but cannot be read:" in output
-        assert f"{root}/empty.gif: The file is empty" in output
+        assert "left out: empty.gif: The file is empty" in output
         assert f"{root}/web.png: The file is not an image" in output
     assert {"a", "cat_0", "cat_1"} < set(read_samples(tmp_path / "out"))
     split = layouts.write_files(tmp_path / "classes", {"__MACOSX/x.jpg": photo, "dog/a.jpg": photo})

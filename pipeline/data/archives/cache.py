@@ -32,7 +32,7 @@ from ..cache_files import get_cache_directory
 from ..locations import to_local_path, translate_storage_errors
 from ..samples import SampleRef, StorageUnavailableError
 from ..shard_index import ShardIndex
-from ..tar.tar_headers import TarBreak, detect_compression, walk_tar
+from ..tar.tar_headers import detect_compression, walk_tar
 from ..tar.tar_index import load_tar_index
 from .conversion import DAMAGE_ERRORS, CopyWriter, check_complete_tar, convert_stream, convert_zip
 from .size_limit import SizeLimit
@@ -211,8 +211,7 @@ class ArchiveCache:
 def _read_first_names(url: str, count: int) -> list[str]:
     """Return the names of the first members of a plain tar."""
     with translate_storage_errors("dataset.shards", url), open_range_reader(url) as file:
-        members = (item for item in walk_tar(url, file) if not isinstance(item, TarBreak))
-        return [member.name for member in islice(members, count)]
+        return [member.name for member in islice(walk_tar(url, file), count)]
 
 
 def _convert(source: str, output: CopyWriter, bar: tqdm) -> None:

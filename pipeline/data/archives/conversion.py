@@ -15,6 +15,7 @@ import struct
 import tarfile
 import zipfile
 import zlib
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -24,7 +25,7 @@ import pyarrow as pa
 
 from ...errors import UsageError
 from ..byte_ranges import open_range_reader
-from ..tar.tar_headers import TarBreak, detect_compression, pad_to_block, walk_tar
+from ..tar.tar_headers import DamagedTarError, detect_compression, pad_to_block, walk_tar
 from .size_limit import SizeLimit
 
 CHUNK_BYTES = 1 << 16
@@ -138,8 +139,10 @@ def check_complete_tar(path: Path, name: str) -> None:
     with open_range_reader(str(path)) as file:
         if detect_compression(file.read(0, tarfile.BLOCKSIZE)):
             raise UsageError(f"dataset.shards: {name} is compressed twice. Unpack it once.")
-        if any(isinstance(item, TarBreak) for item in walk_tar(name, file)):
-            raise EOFError(f"the tar of {file.size:,} bytes is cut off or damaged")
+        try:
+            deque(walk_tar(name, file), maxlen=0)
+        except DamagedTarError:
+            raise EOFError(f"the tar of {file.size:,} bytes is cut off or damaged") from None
 
 
 def convert_zip(path: Path, output: CopyWriter, on_progress: Callable[[int], Any]) -> None:

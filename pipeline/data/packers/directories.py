@@ -51,37 +51,23 @@ def list_subdirectories(root: Path) -> list[Path]:
         ]
 
 
-def find_images_below(root: Path, left_out: list[str] | None = None) -> Iterator[str]:
+def find_images_below(root: Path, left_out: list[LeftOutFile] | None = None) -> list[str]:
     """Find all image files below a directory, following symbolic links.
 
     Hidden files and run directories are skipped. NumPy arrays count as images only if there are no
     ordinary images, because beside ordinary images they are usually label maps or features.
 
-    The paths are relative to `root`, and sorted directory by directory. `left_out` receives the
-    paths of skipped files and hidden directories, except for clutter from operating systems. If it
-    is passed, empty files and unreadable HEIC files are skipped too, and are listed with the
-    reason.
+    The paths are relative to `root`, and sorted directory by directory. If `left_out` is passed, it
+    receives what was skipped, which then includes empty files and unreadable HEIC files.
     """
-    skipped = [] if left_out is None else left_out
-    directories: list[LeftOutFile] = []
-    others: list[str] = []
-    arrays: list[str] = []
-    has_ordinary_images = False
-    for name in walk_files(root, directories):
-        if not (name.lower().endswith(IMAGE_SUFFIXES) or is_bare_dicom_file(root / name)):
-            others.append(name)
-        elif left_out is not None and (reason := _explain_unreadable(root / name)):
-            others.append(f"{name}: {reason}")
-        elif name.lower().endswith(_ARRAY_SUFFIXES):
-            arrays.append(name)
-        else:
-            has_ordinary_images = True
-            yield name
-    if has_ordinary_images:
-        others += arrays
-    else:
-        yield from arrays
-    skipped.extend(f"{root}/{name}" for name in (*(name for name, _ in directories), *others))
+    names = list(walk_files(root, []) if left_out is None else find_readable_files(root, left_out))
+    images = [
+        x for x in names if x.lower().endswith(IMAGE_SUFFIXES) or is_bare_dicom_file(root / x)
+    ]
+    images = [name for name in images if not name.lower().endswith(_ARRAY_SUFFIXES)] or images
+    if left_out is not None:
+        left_out += [LeftOutFile(name, "not an image") for name in sorted({*names} - {*images})]
+    return images
 
 
 def find_readable_files(root: Path, left_out: list[LeftOutFile]) -> Iterator[str]:

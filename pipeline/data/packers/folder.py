@@ -1,7 +1,7 @@
 """Read a directory of images that have no labels."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import cached_property
 
 from ..description import LeftOutFile, SourceDescription
@@ -17,34 +17,29 @@ class Folder:
     Attributes:
         root: The directory to search.
         all_images: Whether masks and thumbnails count as images too.
-        left_out: The files that are not images. It is complete once `entries` is exhausted.
     """
 
     root: str
     all_images: bool = False  # true also packs the images that look like masks or thumbnails.
-    left_out: list[str] = field(init=False, default_factory=list, compare=False, repr=False)
 
     def entries(self) -> Iterator[Entry]:
         """Yield the images, sorted directory by directory."""
         root = require_directory(self.root)
-        for name in self._names:
-            if name not in self._companions:
-                yield Entry.of_file(root / name, derive_key(name))
+        return (Entry.of_file(root / name, derive_key(name)) for name in self._listing[0])
 
     def class_names(self) -> list[str]:
         """Return an empty list, because the images have no classes."""
         return []
 
     def describe(self) -> SourceDescription:
-        """Return the masks and thumbnails that were left out."""
-        return SourceDescription(left_out=list(map(LeftOutFile._make, self._companions.items())))
+        """Return the files that were left out, including masks and thumbnails."""
+        return SourceDescription(left_out=self._listing[1])
 
     @cached_property
-    def _names(self) -> list[str]:
-        """The paths of all image files below `root`."""
-        return list(find_images_below(require_directory(self.root), self.left_out))
-
-    @cached_property
-    def _companions(self) -> dict[str, str]:
-        """The kind of each mask or thumbnail, by its path."""
-        return {} if self.all_images else find_companion_images(self._names)
+    def _listing(self) -> tuple[list[str], list[LeftOutFile]]:
+        """The paths of the images below `root`, and the other files."""
+        left_out: list[LeftOutFile] = []
+        names = find_images_below(require_directory(self.root), left_out)
+        companions = {} if self.all_images else find_companion_images(names)
+        left_out += map(LeftOutFile._make, companions.items())
+        return [name for name in names if name not in companions], left_out

@@ -81,11 +81,6 @@ class ImageFiles:
         left_out = [*self._listing[1], *description.left_out]
         return replace(description, form="image files", left_out=left_out)
 
-    @property
-    def left_out(self) -> list[str]:
-        """The paths of the files and directories that are not read as images."""
-        return [f"{self._root}/{name}" for name, _ in self.describe().left_out]
-
     @cached_property
     def layout(self) -> FolderLayout:
         """The meaning of the files' paths."""

@@ -1,13 +1,13 @@
 """Read images from directories named after their classes, like torchvision's ImageFolder."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 
 from ...errors import UsageError
 from ..classes.labels import check_labels_setting, index_class_directories, list_class_names
-from ..description import SourceDescription
+from ..description import LeftOutFile, SourceDescription
 from ..folders.folder_layout import FolderLayout
 from ..folders.path_conventions import are_split_directories
 from ..folders.path_matching import get_image_extension
@@ -64,13 +64,9 @@ class ImageFolder:
         return list_class_names(self._label_by_name) if self._is_plain else self._layout.class_names
 
     def describe(self) -> SourceDescription:
-        """Return the masks and thumbnails that were left out, and remarks about the classes."""
-        return self._layout.describe()
-
-    @property
-    def left_out(self) -> list[str]:
-        """The files that are no images or lie in no class directory, each with its reason."""
-        return self._listing[1]
+        """Return the files that were left out, and remarks about the classes."""
+        description = self._layout.describe()
+        return replace(description, left_out=[*self._listing[1], *description.left_out])
 
     @property
     def _places(self) -> dict[str, tuple[str, str]]:
@@ -78,18 +74,15 @@ class ImageFolder:
         return self._listing[0]
 
     @cached_property
-    def _listing(self) -> tuple[dict[str, tuple[str, str]], list[str]]:
+    def _listing(self) -> tuple[dict[str, tuple[str, str]], list[LeftOutFile]]:
         """The split and class directory of each image, and the files that were left out."""
-        left_out: list[str] = []
+        left_out: list[LeftOutFile] = []
         root = require_directory(self.root)
-        if self.splits:
-            names = [
-                (directory / name).relative_to(root).as_posix()
-                for _, directory in self._split_directories
-                for name in find_images_below(directory, left_out)
-            ]
-        else:
-            names = list(find_images_below(root, left_out))
+        names = [
+            (directory / name).relative_to(root).as_posix()
+            for _, directory in (self._split_directories if self.splits else [("", root)])
+            for name in find_images_below(directory, left_out)
+        ]
         places = {}
         for split, directory in self._split_directories:
             prefix = "".join(f"{part}/" for part in directory.relative_to(root).parts)
@@ -98,7 +91,7 @@ class ImageFolder:
                     class_name, slash, _ = name.removeprefix(prefix).partition("/")
                     places[name] = (split, class_name if slash else "")
         loose = [name for name in names if not places.get(name, ("", ""))[1]]
-        left_out.extend(f"{root}/{name}: It lies in no class directory." for name in loose)
+        left_out.extend(LeftOutFile(name, "not in a class directory") for name in loose)
         return {name: place for name, place in places.items() if place[1]}, left_out
 
     @cached_property

@@ -53,11 +53,6 @@ class ReaderWithBoxes:
         """Add the source of the boxes, and any doubts about them, to the reader's description."""
         return self._attached.extend_description(describe_reader(self.reader))
 
-    @property
-    def left_out(self) -> Sequence[str]:
-        """The files that the reader has left out."""
-        return getattr(self.reader, "left_out", ())
-
     @cached_property
     def _entries(self) -> list[Entry]:
         return list(self.reader.entries())

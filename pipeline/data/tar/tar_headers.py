@@ -51,11 +51,8 @@ class TarLink:
     target: str
 
 
-@dataclass(frozen=True, slots=True)
-class TarBreak:
-    """The first point at which a tar is damaged or cut off, with a message for the user."""
-
-    problem: str
+class DamagedTarError(UsageError):
+    """A tar is damaged or cut off. The number of lost samples is unknown, so they get no rows."""
 
 
 def pad_to_block(size: int) -> int:
@@ -84,8 +81,8 @@ def detect_compression(first_bytes: bytes) -> str | None:
     return match.lastgroup if match else None
 
 
-def walk_tar(url: str, file: RangeReader) -> Iterator[TarMember | TarLink | TarBreak]:
-    """Yield a tar's regular files and links from its headers, up to a break if it is damaged.
+def walk_tar(url: str, file: RangeReader) -> Iterator[TarMember | TarLink]:
+    """Yield a tar's regular files and links from its headers, or raise DamagedTarError.
 
     A compressed file raises NotSeekableError, and any other file that is no tar raises UsageError.
     """
@@ -96,8 +93,7 @@ def walk_tar(url: str, file: RangeReader) -> Iterator[TarMember | TarLink | TarB
     end = 0  # The offset at which the next header is expected.
     for header, next_offset in _read_headers(file):
         if header.offset > end and not _is_harmless_gap(file, end, header.offset):
-            yield TarBreak(f"The tar is damaged at byte {end}. {_COPY_AGAIN}")
-            return
+            raise DamagedTarError(f"{url}: The tar is damaged at byte {end}. {_COPY_AGAIN}")
         end = next_offset
         name = _get_name(file, header)
         if header.issym() or header.islnk():
@@ -105,30 +101,29 @@ def walk_tar(url: str, file: RangeReader) -> Iterator[TarMember | TarLink | TarB
         elif header.isreg() and not name.endswith("/"):
             member = _build_member(header, name, end)
             if member.offset + member.size > file.size:
-                yield TarBreak(
-                    f"The tar is cut off at byte {file.size} inside {name!r}. {_COPY_AGAIN}"
+                raise DamagedTarError(
+                    f"{url}: The tar is cut off at byte {file.size} inside {name!r}. {_COPY_AGAIN}"
                 )
-                return
             yield member
 
     if not file.size:
-        yield TarBreak(f"The tar is empty (0 bytes). {_COPY_AGAIN}")
-    elif end >= file.size:
-        yield TarBreak(
-            f"The tar has no end marker, so it seems to be cut off at byte {file.size}. "
+        raise DamagedTarError(f"{url}: The tar is empty (0 bytes). {_COPY_AGAIN}")
+    if end >= file.size:
+        raise DamagedTarError(
+            f"{url}: The tar has no end marker, so it seems to be cut off at byte {file.size}. "
             f"{_COPY_AGAIN} If it is complete, add the marker with `truncate -s +2048 <file>`."
         )
-    elif not _is_end_marker(file, end):
+    if not _is_end_marker(file, end):
         if end == 0:
             raise UsageError(
                 f"{url} is not a tar file. Pack the images as a plain tar with `pixel-quorum "
                 "pack`, or read unpacked images with dataset=images dataset.path=<path>."
             )
-        yield TarBreak(f"The tar is cut off or damaged at byte {end}. {_COPY_AGAIN}")
-    elif not _is_padding(file, end):
-        yield TarBreak(
-            f"The last {file.size - end:,} bytes of the tar are zeros, as after an unfinished "
-            f"download. {_COPY_AGAIN} If it is complete, remove them with "
+        raise DamagedTarError(f"{url}: The tar is cut off or damaged at byte {end}. {_COPY_AGAIN}")
+    if not _is_padding(file, end):
+        raise DamagedTarError(
+            f"{url}: The last {file.size - end:,} bytes of the tar are zeros, as after an "
+            f"unfinished download. {_COPY_AGAIN} If it is complete, remove them with "
             f"`truncate -s {end + _END_MARKER_BYTES} <file>`."
         )
 

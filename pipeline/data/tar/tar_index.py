@@ -12,7 +12,6 @@ import pyarrow as pa
 
 from ...core.system.file_stamps import is_lasting
 from ...core.system.files import write_atomically
-from ...errors import UsageError
 from ..byte_ranges import RangeReader, open_range_reader
 from ..cache_files import get_cache_directory, prepend_checksum, strip_checksum
 from ..locations import to_local_path, translate_storage_errors
@@ -26,7 +25,7 @@ INDEX_SUFFIX = ".index"
 
 IndexContent = tuple[pa.RecordBatch, dict[str, Any]]
 """The stored form of an index: a table with `INDEX_SCHEMA`, and JSON metadata with the keys
-`problems`, `extensions` and `left_out`."""
+`extensions` and `left_out`."""
 
 
 def load_tar_index(url: str, shard: str, *, by_file: bool = False) -> ShardIndex:
@@ -42,8 +41,6 @@ def load_tar_index(url: str, shard: str, *, by_file: bool = False) -> ShardIndex
     """
     with translate_storage_errors("dataset.shards", url), open_range_reader(url) as file:
         samples, metadata = _load_index_content(url, file, by_file)
-    if metadata["problems"]:  # The number of lost samples is unknown, so they cannot become rows.
-        raise UsageError(f"{url}: {metadata['problems'][0]}")
     return ShardIndex(
         shard=shard,
         url=url,
@@ -110,11 +107,7 @@ def scan_index_content(url: str, file: RangeReader, *, by_file: bool = False) ->
         "offsets": [[offset for offset, _ in members.values()] for members in samples.values()],
         "sizes": [[size for _, size in members.values()] for members in samples.values()],
     }
-    metadata = {
-        "problems": scan.problems,
-        "extensions": extensions,
-        "left_out": _format_skipped_files(scan),
-    }
+    metadata = {"extensions": extensions, "left_out": _format_skipped_files(scan)}
     return pa.RecordBatch.from_pydict(columns, schema=INDEX_SCHEMA), metadata
 
 

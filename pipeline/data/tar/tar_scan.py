@@ -9,7 +9,7 @@ from ...errors import UsageError
 from ..byte_ranges import RangeReader
 from ..classes.labels import parse_label
 from ..file_types import IMAGE_EXTENSIONS, JUNK_NAMES
-from .tar_headers import TarBreak, TarLink, TarMember, walk_tar
+from .tar_headers import TarLink, TarMember, walk_tar
 
 MAX_LINK_CHAIN = 40
 """A chain of this many links is taken to be a loop."""
@@ -21,33 +21,29 @@ _METADATA_NAME = re.compile(r"__[^/]*__($|/)")
 
 @dataclass
 class TarScan:
-    """The samples of a tar, and everything that is wrong with the tar.
+    """The samples of a tar.
 
     Attributes:
         samples: The offset and size of each member, by key and then by extension.
         errors: The reason why a sample cannot be read, by key.
         labels: The class index in each sample's `cls` member, by key.
         skipped_files: The offset and size of each file that belongs to no sample, by name.
-        problems: A message if the tar is damaged or cut off. It then has no samples.
     """
 
     samples: dict[str, dict[str, tuple[int, int]]] = field(default_factory=dict)
     errors: dict[str, str] = field(default_factory=dict)
     labels: dict[str, int] = field(default_factory=dict)
     skipped_files: dict[str, tuple[int, int]] = field(default_factory=dict)
-    problems: list[str] = field(default_factory=list)
 
 
 def scan_tar(url: str, file: RangeReader, *, by_file: bool = False) -> TarScan:
     """Find all samples of a tar by reading its headers and its small label members.
 
     With `by_file`, each file is a sample of its own, with its whole path as the key. An unreadable
-    sample is included, with an error. A member that occurs twice raises UsageError.
+    sample is included, with an error. Damage, or a member that occurs twice, raises UsageError.
     """
     scanner = _TarScanner(url, file, by_file)
     for item in walk_tar(url, file):
-        if isinstance(item, TarBreak):
-            return TarScan(problems=[item.problem])
         scanner.add_member(item)
     return scanner.finish()
 
