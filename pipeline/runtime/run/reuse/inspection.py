@@ -35,8 +35,10 @@ class Inspector:
     def answer(self, question: steps.Step, request: Request, evidence: steps.Evidence) -> None:
         """Add the answer to a question to the evidence."""
         match question:
-            case steps.AskTrials(key, method, fingerprint):
-                compare = partial(Examiner.reproduces_image, key=key, fingerprint=fingerprint)
+            case steps.AskTrials(key, method, fingerprint, explains):
+                compare = partial(
+                    Examiner.reproduces_image, key=key, fingerprint=fingerprint, explains=explains
+                )
                 is_reproduced = self.sites.functions.ask(compare, f"methods.{method}")
                 evidence.is_reproduced[fingerprint] = is_reproduced
             case steps.AskSamples(groups):

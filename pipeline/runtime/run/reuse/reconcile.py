@@ -97,7 +97,7 @@ def verify_untried_rows(
         is_trusted = request.borrows_orders or not (lacks_trial or has_new_plugin)
         is_valid = is_trusted or evidence.is_reproduced.get(new.fingerprint)
         if is_valid is None:
-            yield steps.AskTrials(result.key, result.method, new.fingerprint)
+            yield steps.AskTrials(result.key, result.method, new.fingerprint, bool(new.order_code))
         elif not is_valid:
             text = (
                 f"{result.method}: No trial confirms the stored rows, so they are computed again."

@@ -91,11 +91,15 @@ class Refuse(Step):
 
 @dataclass(frozen=True)
 class AskTrials(Step):
-    """Ask whether the code of a requested result reproduces an image's rows of a fingerprint."""
+    """Ask whether the code of a requested result reproduces an image's rows of a fingerprint.
+
+    Unless the orders come from the user's code (`explains`), the stored orders are scored again.
+    """
 
     key: str
     method: str
     fingerprint: str
+    explains: bool
 
 
 @dataclass(frozen=True)

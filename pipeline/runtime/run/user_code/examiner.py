@@ -88,18 +88,23 @@ class Examiner:
             checked.add(subject.key)
         return warnings
 
-    def reproduces_image(self, key: str, fingerprint: str) -> bool:
+    def reproduces_image(self, key: str, fingerprint: str, explains: bool) -> bool:
         """Check whether one image gives its stored rows again.
 
         This checks rows that were stored without a trial, and plugins that are not tried on their
-        own, such as maskings and searches.
+        own, such as maskings and searches. Without `explains`, the stored orders are reused
+        wherever their scores can be compared.
         """
         work = self.work
         requested = [row_id for row_id in work.expected_rows if row_id[0] == key]
         variant = self._run.kind.identity_columns[-1]
         for ref, stored in self._iter_stored_images(work, fingerprint):
+            is_same = work.fingerprints[key] == fingerprint
+            reused = (x for x in stored if not explains and (is_same or x.get("log_odds")))
+            known = {(key, row[variant]): row for row in reused if row.get("order")}
             try:
-                coroutine = work.compute_rows(work.prepare_image(ref, requested, {}), requested, {})
+                image = work.prepare_image(ref, requested, known)
+                coroutine = work.compute_rows(image, requested, known)
                 (rows,) = Engine(work.model).run([coroutine], in_flight=1)
             except ValueError:  # If no image can be checked, the rows are computed again.
                 continue
@@ -165,8 +170,9 @@ def _rows_agree(stored: Row, computed: Row) -> bool:
         columns += ["probability", "value", "phi"]
     pairs = [(stored[x], computed.get(x)) for x in columns if stored.get(x) is not None]
     rows = (stored, computed)
-    if all(row.get("objective") == "deletion" and row.get("log_odds") is not None for row in rows):
-        pairs.append(tuple([row["log_odds"][0], 1] for row in rows))  # It is the whole image's.
+    if all(row.get("log_odds") is not None for row in rows):  # Every curve has the whole image.
+        ends = (row["log_odds"][0 if row["objective"] == "deletion" else -1] for row in rows)
+        pairs.append(tuple([end, 1] for end in ends))
     for pair in pairs:
         old, new = (np.asarray(values, float) for values in pair)
         tolerance = ROW_TOLERANCE * np.abs(old[np.isfinite(old)]).max(initial=0)

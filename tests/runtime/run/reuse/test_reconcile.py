@@ -118,7 +118,7 @@ def test_rows_without_a_trial_are_kept_only_if_the_code_reproduces_them():
         trials={"key": CodeTrial("revision", "methods.ours", is_network=False)},
     )
     state = make_state(OWN, versions={"f": VERSION})
-    assert decide(request, state) == [steps.AskTrials("ours", "ours", "f")]
+    assert decide(request, state) == [steps.AskTrials("ours", "ours", "f", True)]
     assert decide(request, state, is_reproduced={"f": True}) == [steps.RecordVersion(tried)]
     assert decide(request, state, is_reproduced={"f": False}) == [steps.Shelve(VERSION, False)]
 
