@@ -42,7 +42,8 @@ seconds: The method's share of the device's time, in seconds. On a shared GPU, i
 status: Either `ok` or `failed`.
 error: The reason why the row failed.
 heat: The heatmap of a method that scores pixels, in at most 56 x 56 cells and divided by its largest magnitude. It is the content of an `.npy` file in float16.
-judge: The name of the metric.
+metric: The name of the metric in the setting `metrics`, as in `scores.parquet`. It is null in the rows of 0.6.0 and earlier.
+judge: The metric's class, with the settings that differ from its defaults.
 measure: The quantity that `value` holds.
 value: The result of the metric. If the metric has no curve, the columns of the curve and its areas are null. With `curve_points`, it is the unbiased estimate for the whole curve, and `measure` begins with `estimated_`.
 stride: With `curve_points`, the curve holds its ends and one in so many inner points. Its two areas and `flip` are then null, but files of earlier releases hold biased areas. For a whole curve, this column is null.

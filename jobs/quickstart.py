@@ -102,12 +102,13 @@ def _format_comparison(out: str) -> str:
     """Return the table of the comparison of methods in a run directory."""
     from pixel_quorum.core.storage import open_rows
     from pixel_quorum.curves.analysis.aggregate import aggregate_curves
-    from pixel_quorum.curves.report.terminal import format_metric_tables
+    from pixel_quorum.curves.report.document import format_main_tables
+    from pixel_quorum.curves.report.table_columns import TableColumns
     from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.studies.base import AggregationOptions
 
     rows = open_rows(out, CURVES, "last")
-    return format_metric_tables(aggregate_curves(rows, AggregationOptions()))
+    return format_main_tables(TableColumns(aggregate_curves(rows, AggregationOptions())))
 
 
 def _prepare_comparison(folder: str) -> list[str]:

@@ -22,15 +22,11 @@ from ..core.storage.gaps import list_gaps
 from ..core.storage.selections import check_one_split, describe_pooled_selections
 from ..curves.analysis.aggregate import CurvesAggregate, aggregate_curves
 from ..curves.joining import join_runs
-from ..curves.report.assumptions import format_statement, state_table
 from ..curves.report.cells import list_cell_records
-from ..curves.report.differences import build_difference_table, list_extremes
-from ..curves.report.interactions import build_interaction_table
-from ..curves.report.metric_table import collect_metric_records
+from ..curves.report.differences import list_extremes
+from ..curves.report.document import build_document
 from ..curves.report.notebook import render_notebook_html
-from ..curves.report.protocol import describe_protocol
-from ..curves.report.terminal import format_main_result
-from ..curves.report.views import build_views
+from ..curves.report.table_columns import TableColumns
 from ..curves.rows import CURVES
 from ..curves.study import build_curves_table
 from ..errors import UsageError
@@ -82,42 +78,48 @@ class MethodComparison:
         notes: The warnings about the cells of a sweep, such as empty heatmaps or failed images.
     """
 
-    def __init__(self, aggregate: CurvesAggregate, options: AggregationOptions):
-        self._views = build_views(aggregate, has_files=False)
-        run = aggregate.stored_rows.run
+    def __init__(self, aggregate: CurvesAggregate):
+        self._aggregate, self._columns = aggregate, TableColumns(aggregate)
+        self._document = document = build_document(aggregate, self._columns)
+        run, tables, texts = aggregate.stored_rows.run, self._columns.tables, document.texts
+
+        def join_records(*names: str) -> pa.Table:
+            return build_typed_table([x for name in names for x in document.get_records(name)])
+
         self._rows = FrozenRows(run)
         summaries = [group.summary for group in aggregate.groups]
         self.out: str = run.out
         self.report: str = run.location("report", "index.html")
-        self.table: pa.Table = build_typed_table(
-            collect_metric_records(self._views.metric_tables.values())
-        )
-        self.protocol: str = "\n\n".join(
-            describe_protocol(aggregate, grid) for grid in aggregate.metric_grids
-        )
-        grids = aggregate.metric_grids
-        self.statement: str = "\n\n".join(format_statement(aggregate, grid) for grid in grids)
+        self.table: pa.Table = join_records(*tables)
+        self.protocol: str = "\n\n".join(texts[f"{stem}/protocol"] for stem in tables)
+        self.statement: str = "\n\n".join(texts[f"{stem}/statement"] for stem in tables)
         self.facts: pa.Table = pa.Table.from_pylist(
             [
-                {"setup": grid.label, **record}
-                for grid in grids
-                for record in state_table(aggregate, grid).list_records()
+                {"setup": table.grid.label, **record}
+                for stem, table in tables.items()
+                for record in document.get_records(f"{stem}/facts")
             ]
         )
-        self.aucs: pa.Table = build_typed_table(add_sweep_columns(summaries, options.cells))
+        self.aucs: pa.Table = build_typed_table(
+            add_sweep_columns(summaries, aggregate.options.cells)
+        )
         self.curves: pa.Table = build_curves_table(aggregate)
         self.edits: pa.Table = build_typed_table(aggregate.edits)
-        self.differences: pa.Table = build_typed_table(build_difference_table(aggregate).records)
-        self.extremes: pa.Table = build_typed_table(list_extremes(aggregate))
-        interactions = build_interaction_table(aggregate, self._views.findings)
-        self.interactions: pa.Table = build_typed_table(interactions.records)
-        seeds, notes = map(self._views.sections.get, ("seeds", "notes"))
-        self.seeds: pa.Table = build_typed_table(seeds.table.records if seeds else [])
-        self.cells: pa.Table = build_typed_table(list_cell_records(aggregate))
-        self.agreement: pa.Table = build_typed_table(
-            [record for x in self._views.agreement_tables.values() for record in x.records]
+        self.differences: pa.Table = join_records("differences")
+        self.extremes: pa.Table = build_typed_table(list_extremes(self._columns))
+        self.interactions: pa.Table = join_records("interactions")
+        self.seeds: pa.Table = join_records("seeds")
+        self.cells: pa.Table = build_typed_table(
+            [
+                {"metric": x.metric, **y}
+                for x in aggregate.metric_rankings
+                for y in list_cell_records(x)
+            ]
         )
-        self.notes: list[str] = list(notes.paragraphs) if notes else []
+        self.agreement: pa.Table = join_records(
+            *(x.replace("results", "agreement") for x in tables)
+        )
+        self.notes: list[str] = texts.get("notes", "").splitlines()
 
     @cached_property
     def scores(self) -> pa.Table:
@@ -125,7 +127,7 @@ class MethodComparison:
 
         Further columns describe the image, the prediction and the swept settings.
         """
-        return pa.concat_tables(self._views.aggregate.scores.iter_batches())
+        return pa.concat_tables(self._aggregate.scores.iter_batches())
 
     @cached_property
     def rows(self) -> pa.Table:
@@ -137,10 +139,10 @@ class MethodComparison:
         return self._rows.read().sort_by([(column, "ascending") for column in columns])
 
     def __repr__(self) -> str:
-        return format_main_result(self._views)
+        return self._document.to_text()
 
     def _repr_html_(self) -> str:
-        return render_notebook_html(self._views)
+        return render_notebook_html(self._aggregate, self._columns, self._document)
 
 
 def compare_methods(
@@ -263,7 +265,7 @@ def _summarize_directory(out: str, rows: str, options: AggregationOptions) -> Me
     for warning in (*list_gaps(run), *describe_pooled_selections(run)):
         warn_caller(warning)
     options = replace(options, cells=load_cell_records(run))
-    return MethodComparison(aggregate_curves(run, options), options)
+    return MethodComparison(aggregate_curves(run, options))
 
 
 def _format_workers(workers: Any, settings: Sequence[str]) -> str:

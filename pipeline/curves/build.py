@@ -192,6 +192,7 @@ def _build_scoring(
         metric_list=metric_list,
         columns={
             "curve_masking": get_component_name(curve_masking),
+            "metric": metric_list.name,
             "judge": get_component_name(estimated),
         },
         draws=name_draws(list_draws(search_masking, curve_masking, metric), identity),

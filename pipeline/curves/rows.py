@@ -58,6 +58,7 @@ SCHEMA = pa.schema(
         ("pixel_steps", pa.binary()),
         ("confidence", pa.float32()),
         *((name, pa.int32()) for name in NEEDED_COLUMNS),
+        ("metric", pa.string()),
     ]
 )
 CURVES = RowKind("curves", "results", SCHEMA, "objective", "pixel-quorum run")

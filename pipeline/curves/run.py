@@ -141,15 +141,11 @@ def write_report(
 
     def format_answer(summaries: Sequence[StudySummary]) -> str:
         (summary,) = summaries
-        # The headline is for one cell.
-        texts = summary.document.texts
-        # The findings on interactions count the patches too.
-        is_needless = len(cells) > 1 or ("interactions/findings" in texts and not prefix)
-        headline = "" if is_needless else texts.get("answer", "")
-        if prefix:
-            headline = prefix + (headline or "The report covers the images that are finished.")
-        table = "" if is_preview else f"\n{summary.document.to_text()}\n"
-        return "\n".join(filter(None, [table, headline]))
+        table = "" if is_preview else f"\n{summary.document.to_text()}"
+        answer = summary.document.texts.get(
+            "answer", "The report covers the images that are finished."
+        )
+        return "\n".join(filter(None, [table, prefix and prefix + answer]))
 
     output = aggregation.GrowingText()
 

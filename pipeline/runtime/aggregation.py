@@ -76,7 +76,9 @@ def aggregate_and_report(
     scored_cells = _score_cells(settings, summaries, sweep_cells)
     if scored_cells:
         subject = " ".join(filter(None, (summary.subject for summary in summaries)))
-        paragraphs.append(_save_sweep_table(run, scored_cells, subject).to_text())
+        table = _save_sweep_table(run, scored_cells, subject)
+        # The main job has shown these means as methods by cells.
+        paragraphs += [table.to_text()] * all("cells" not in x.document for x in summaries)
 
     tables = {name: x for summary in summaries for name, x in summary.document.tables.items()}
     _remove_other_tables(run, [*tables, "sweep"] if scored_cells else list(tables))

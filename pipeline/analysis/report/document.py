@@ -9,7 +9,7 @@ Each output renders the four kinds in one place:
 - `runtime/tracking/results.py` arranges them for W&B and TensorBoard.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
 from enum import Flag, auto
 from fnmatch import fnmatchcase
@@ -218,6 +218,11 @@ class Document(dict[str, AnyBlock | LazyBlocks]):
         """The tables that are written to `<out>/tables`, by the stems of their files."""
         blocks = self.select(Output.FILES)
         return {name: x.table for name, x in blocks.items() if isinstance(x, TableBlock)}
+
+    def get_records(self, name: str) -> Sequence[Mapping[str, Any]]:
+        """Return the unformatted values of a table, or none if the document has no such table."""
+        block = self.get(name)
+        return block.table.records if isinstance(block, TableBlock) else ()
 
     @property
     def texts(self) -> dict[str, str]:

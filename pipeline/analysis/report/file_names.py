@@ -51,3 +51,8 @@ def _slugify_within_limit(title: str) -> str:
 def _hash_text(text: str) -> str:
     """Return the CRC-32 of a text as eight hexadecimal digits."""
     return f"{crc32(text.encode()):08x}"
+
+
+def number_stems[Item](stem: str, items: Iterable[Item]) -> dict[str, Item]:
+    """Return numbered file names without extensions, such as `results` and `results_2`."""
+    return {stem if i == 1 else f"{stem}_{i}": item for i, item in enumerate(items, start=1)}

@@ -90,6 +90,11 @@ def choose_number_format(values: Sequence[float], number_format: str) -> str:
     return f"{prefix}.1e" if all_read_as_zero else f"{prefix}z.{min_decimals}f"
 
 
+def format_count_range(counts: Sequence[int]) -> str:
+    """Return "16 to 24", or "24" if all counts are equal."""
+    return " to ".join(map(str, sorted({min(counts), max(counts)})))
+
+
 def format_image_count(summary: Mapping[str, Any], failed_unit: str = "") -> str:
     """Format the number of images behind a mean, as in "98 (+2 failed)".
 

@@ -110,9 +110,16 @@ class Ranking[Label: Hashable]:
     @cached_property
     def marks(self) -> dict[Label, Mark]:
         """`best` for the best mean, and `tie` for each result that the best does not beat."""
-        if self.best is None or len(self.ranks) < 2:
-            return {}
-        unbeaten = (label for label in self.ranks if not self.beats(self.best, label))
+        best = self.best
+        return (
+            {}
+            if best is None
+            else self.mark_unbeaten([x for x in self.ranks if self.beats(best, x)])
+        )
+
+    def mark_unbeaten(self, beaten: Collection[Label]) -> dict[Label, Mark]:
+        """Return the marks, given the results that the best beats. A single result gets none."""
+        unbeaten = [label for label in self.ranks if label not in beaten and len(self.ranks) > 1]
         return {label: "best" if self.ranks[label] == 1 else "tie" for label in unbeaten}
 
     @cached_property

@@ -49,9 +49,15 @@ class Boxes(BaseMetric, place="metric"):
     classes: Literal["target_or_all", "target", "all"] = setting("target_or_all", later=True)
 
     measures: ClassVar[Measures] = {
-        "pointing": Measure(title="pointing game", value_range=UNIT_RANGE, needs_controls=True),
+        "pointing": Measure(
+            more_is_better=True, title="pointing game", value_range=UNIT_RANGE, needs_controls=True
+        ),
         "energy": Measure(
-            title="energy in boxes", value_range=UNIT_RANGE, tolerance=0.05, needs_controls=True
+            more_is_better=True,
+            title="energy in boxes",
+            value_range=UNIT_RANGE,
+            tolerance=0.05,
+            needs_controls=True,
         ),
     }
     has_curve: ClassVar[bool] = False

@@ -39,7 +39,9 @@ class Complexity(BaseMetric, place="metric"):
 
     measures: ClassVar[Measures] = {
         # A better model often uses more of the object, so the tolerance is wide.
-        "sparseness": Measure(value_range=UNIT_RANGE, tolerance=0.2, needs_controls=True),
+        "sparseness": Measure(
+            more_is_better=True, value_range=UNIT_RANGE, tolerance=0.2, needs_controls=True
+        ),
         "entropy": Measure(more_is_better=False, needs_controls=True),
     }
     has_curve: ClassVar[bool] = False

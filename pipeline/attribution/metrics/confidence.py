@@ -48,7 +48,10 @@ class Confidence(BaseMetric, place="metric"):
             needs_controls=True,
         ),
         "confidence_increase": Measure(
-            value_range=UNIT_RANGE, follows_confidence=True, needs_controls=True
+            more_is_better=True,
+            value_range=UNIT_RANGE,
+            follows_confidence=True,
+            needs_controls=True,
         ),
     }
     has_curve: ClassVar[bool] = False

@@ -1,36 +1,45 @@
 """Determine whether a higher value of a measure is better. All other code uses this module.
 
 A metric declares its `measures`, or only `more_is_better`, which maps their names to True or False
-for both objectives. A measure without a direction is treated as the AUC of a curve that takes the
-most important players first: more is better for insertion, and less is better for deletion. If its
-name ends in `_least_first`, the directions are swapped.
+for both objectives, or to None for the rule of a curve that takes the most important players first:
+more is better for insertion, and less is better for deletion. That rule also holds for an area such
+as `auc_probability`, and is swapped if the name ends in `_least_first`. Any other measure has no
+direction until its metric declares one.
 """
 
 import re
-from collections.abc import Mapping
 from typing import Any
 
-from .measures import find_builtin_metrics, get_declared_measures, read_boolean, select_directions
+from .measures import (
+    Directions,
+    find_builtin_metrics,
+    get_declared_measures,
+    read_boolean,
+    select_directions,
+)
 
-Directions = Mapping[str, bool]
-"""Whether more is better, by the name of the measure."""
+CURVE_QUANTITIES = ("probability", "log_odds", "logit", "top1", "accuracy", "output")
+MORE_IS_BETTER = {1: True, -1: False, 0: None}
+"""The value of a column `more_is_better` for each result of `get_direction_sign`."""
+AREA_PREFIXES = tuple(
+    f"{area}_{quantity}" for area in ("auc", "mean") for quantity in CURVE_QUANTITIES
+)
 ESTIMATE_PREFIX = "estimated_"
 """It begins the name of a measure under `curve_points`, and does not change the direction."""
 
 
 def is_estimated_measure(measure: str) -> bool:
     """Check whether a measure's name is that of an area estimated from a few points of a curve."""
-    areas = "srg|(auc|mean)_(probability|log_odds|logit|top1|accuracy|output)(_least_first)?"
+    areas = f"srg|({'|'.join(AREA_PREFIXES)})(_least_first)?"
     return re.fullmatch(f"{ESTIMATE_PREFIX}({areas})", measure) is not None
 
 
-def get_declared_directions(metric: Any) -> dict[str, bool]:
+def get_declared_directions(metric: Any) -> dict[str, bool | None]:
     """Return the directions that a metric or its class declares, which are none by default."""
     declared = getattr(metric, "more_is_better", select_directions(get_declared_measures(metric)))
     return {
-        name: read_boolean("more_is_better", value)
+        name: None if value is None else read_boolean("more_is_better", value)
         for name, value in dict(declared).items()
-        if value is not None
     }
 
 
@@ -40,14 +49,16 @@ def get_measure_name(metric: Any) -> str:
     This is the metric's attribute `measure`, or else its first declared measure that is not an AUC,
     or else `auc_probability`.
     """
-    declared = [name for name in get_declared_directions(metric) if not name.startswith("auc_")]
-    return getattr(metric, "measure", None) or next(iter(declared), "auc_probability")
+    if measure := getattr(metric, "measure", None):
+        return measure
+    declared = (*get_declared_directions(metric), *get_declared_measures(metric))
+    return next((name for name in declared if not name.startswith("auc_")), "auc_probability")
 
 
 def get_direction_sign(
     measure: str, objective: str, directions: Directions | None = None, quantity: str = "value"
 ) -> int:
-    """Return +1 if more is better in a column of a row, and -1 if less is better.
+    """Return +1 if more is better in a column of a row, -1 if less is, and 0 if that is unknown.
 
     `quantity` names the column: `value`, or an AUC of the row's curve. `directions` is the
     declaration of the row's metric. None looks up the built-in metric that has this measure.
@@ -62,9 +73,9 @@ def get_direction_sign(
         name = quantity
     else:
         name = "auc_probability"  # All AUCs of one curve have the same direction.
-    if name in directions:
-        more_is_better = directions[name]
-    else:
+    if not (name in directions or name.startswith(AREA_PREFIXES) or name in find_builtin_metrics()):
+        return 0
+    if (more_is_better := directions.get(name)) is None:
         more_is_better = (objective == "insertion") != measure.endswith("least_first")
     return 1 if more_is_better else -1
 

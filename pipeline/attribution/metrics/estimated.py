@@ -41,7 +41,7 @@ class Estimated:
         return MetricTraits(self.metric).ranks_pixels
 
     @property
-    def more_is_better(self) -> Mapping[str, bool]:
+    def more_is_better(self) -> Mapping[str, bool | None]:
         """Whether a higher value is better, for each measure of the wrapped metric."""
         return get_declared_directions(self.metric)
 

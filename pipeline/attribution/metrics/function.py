@@ -27,7 +27,14 @@ from .heatmap_scales import HeatmapScale, apply_heatmap_scale
 from .importance import compute_pixel_importance
 from .labels import read_labels
 from .masks import MaskReader
-from .measures import Measure, Measures, find_builtin_metrics, read_boolean
+from .measures import (
+    Directions,
+    Measure,
+    Measures,
+    find_builtin_metrics,
+    read_boolean,
+    select_directions,
+)
 from .protocol import MetricTask
 from .quantus_objects import QuantusMetric, adapt_network, list_quantus_classes
 
@@ -96,20 +103,17 @@ class FunctionMetric(MaskReader, UserFunction, place="metric"):
         )
 
     @property
-    def more_is_better(self) -> Mapping[str, bool]:
+    def more_is_better(self) -> Directions:
         """The direction. A process that may not load it gets UsageError, and reads the metadata."""
-        is_declared = self.better == "declared"
-        return {
-            self.measure: bool(self._declaration.measure.more_is_better)
-            if is_declared
-            else self.better == "higher"
-        }
+        if self.better == "declared":
+            return select_directions({self.measure: self._declaration.measure})
+        return {self.measure: self.better == "higher"}
 
     @property
     def measures(self) -> Measures:
         """What the function's attributes declare. It raises UsageError like `more_is_better`."""
-        is_higher = self.more_is_better[self.measure]
-        return {self.measure: replace(self._declaration.measure, more_is_better=is_higher)}
+        direction = self.more_is_better.get(self.measure, "unknown")
+        return {self.measure: replace(self._declaration.measure, more_is_better=direction)}
 
     @property
     def reads_magnitudes(self) -> bool:

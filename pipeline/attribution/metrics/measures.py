@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import cache
 from importlib import import_module
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Literal
 
 import numpy as np
 
@@ -24,7 +24,8 @@ class Measure:
     Attributes:
         title: The heading of its column. The default is the metric's name.
         more_is_better: Whether a higher value is better. None means that it is so for insertion,
-            and that a lower value is better for deletion, as for an AUC.
+            and that a lower value is better for deletion, as for an AUC. While it is `unknown`,
+            tables show the means without a best method.
         value_range: The lowest and the highest possible value. Intervals stay within them.
         definition: A phrase that completes "The metric x is" in a table's protocol. The default
             for a built-in metric is the first comment of its preset.
@@ -42,7 +43,7 @@ class Measure:
     """
 
     title: str = ""
-    more_is_better: bool | None = True
+    more_is_better: bool | Literal["unknown"] | None = "unknown"
     value_range: tuple[float, float] | None = None
     definition: str = ""
     tolerance: float | None = None
@@ -52,7 +53,7 @@ class Measure:
 
     def __post_init__(self) -> None:
         for name in ("more_is_better", "follows_confidence", "needs_controls"):
-            if name != "more_is_better" or self.more_is_better is not None:
+            if name != "more_is_better" or self.more_is_better not in (None, "unknown"):
                 object.__setattr__(self, name, read_boolean(name, getattr(self, name)))
         for name, text in {"title": self.title, "definition": self.definition}.items():
             if not isinstance(text, str):
@@ -78,13 +79,15 @@ class Measure:
 
 Measures = Mapping[str, Measure]
 """The declaration of each measure, by its name in the column `measure`."""
+Directions = Mapping[str, bool | None]
+"""`Measure.more_is_better` by the name of the measure, unless it is unknown."""
 
 
 class BaseMetric(Component):
     """An optional base class of metrics. It derives `more_is_better` from `measures`."""
 
     measures: ClassVar[Measures] = {}
-    more_is_better: ClassVar[Mapping[str, bool]] = {}
+    more_is_better: ClassVar[Directions] = {}
 
     def __init_subclass__(cls, place: str = "") -> None:
         super().__init_subclass__(place)
@@ -99,9 +102,9 @@ def read_boolean(name: str, value: object) -> bool:
     return bool(value)
 
 
-def select_directions(measures: Measures) -> dict[str, bool]:
-    """Return whether more is better, for each measure that has one direction."""
-    return {name: x.more_is_better for name, x in measures.items() if x.more_is_better is not None}
+def select_directions(measures: Measures) -> dict[str, bool | None]:
+    """Return whether more is better, for each measure that declares it."""
+    return {name: x.more_is_better for name, x in measures.items() if x.more_is_better != "unknown"}
 
 
 def get_declared_measures(metric: Any) -> Measures:

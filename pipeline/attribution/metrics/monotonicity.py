@@ -30,7 +30,9 @@ class Monotonicity(BaseMetric):
     component_id: ClassVar[str] = "pipeline.judges.monotonicity.Monotonicity"
 
     measures: ClassVar[Measures] = {
-        "monotonicity": Measure(value_range=UNIT_RANGE, follows_confidence=True)
+        "monotonicity": Measure(
+            more_is_better=True, value_range=UNIT_RANGE, follows_confidence=True
+        )
     }
     more_is_better: ClassVar[Mapping[str, bool]] = {
         "monotonicity": True,

@@ -48,8 +48,8 @@ class Mosaic(BaseMetric, place="metric"):
     seed: int = setting(0, at_least(0))  # Chooses the cell and the three other images.
 
     measures: ClassVar[Measures] = {
-        "mosaic": Measure(value_range=UNIT_RANGE),
-        "mosaic_energy": Measure(value_range=UNIT_RANGE),
+        "mosaic": Measure(more_is_better=True, value_range=UNIT_RANGE),
+        "mosaic_energy": Measure(more_is_better=True, value_range=UNIT_RANGE),
     }
     has_curve: ClassVar[bool] = False
     explains_again: ClassVar[int] = 1

@@ -41,7 +41,9 @@ class MuFidelity(BaseMetric, place="metric"):
     seed: int = 0  # The seed of the random sets.
 
     measures: ClassVar[Measures] = {
-        "mu_fidelity": Measure(title="mu-fidelity", scale=1, follows_confidence=True)
+        "mu_fidelity": Measure(
+            more_is_better=True, title="mu-fidelity", scale=1, follows_confidence=True
+        )
     }
     has_curve: ClassVar[bool] = False
     reads_magnitudes: ClassVar[bool] = True

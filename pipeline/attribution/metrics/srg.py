@@ -25,7 +25,9 @@ class Srg(BaseMetric):
 
     component_id: ClassVar[str] = "pipeline.judges.srg.Srg"
 
-    measures: ClassVar[Measures] = {"srg": Measure(title="SRG", scale=1, follows_confidence=True)}
+    measures: ClassVar[Measures] = {
+        "srg": Measure(more_is_better=True, title="SRG", scale=1, follows_confidence=True)
+    }
     reads_pixels: ClassVar[bool] = False
 
     def forwards(self, n_players: int) -> int:

@@ -64,7 +64,7 @@ class Provenance(TypedDict):
     versions: dict[str, str]
     working_directory: NotRequired[str]
     wanted: NotRequired[list[list[str]]]
-    more_is_better: NotRequired[dict[str, bool] | None]
+    more_is_better: NotRequired[dict[str, bool | None] | None]
     class_names: NotRequired[list[str] | str | None]
     n_classes: NotRequired[int | None]
     recorded_kwargs: NotRequired[dict[str, Any]]
@@ -108,7 +108,7 @@ class StoredSettings:
     versions: Mapping[str, str] = field(default_factory=dict)
     working_directory: str | None = None
     wanted: Sequence[list[Any]] | None = None
-    more_is_better: Mapping[str, bool] | None = None
+    more_is_better: Mapping[str, bool | None] | None = None
     class_names: Sequence[str] | str | None = None
     knows_class_names: bool = True
     n_classes: int | None = None

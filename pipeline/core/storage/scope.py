@@ -252,6 +252,8 @@ class RunView(RunDir):
                 names["model"][fingerprint] = entry.model
                 for column, name in entry.provenance.get("metric_names", {}).items():
                     names.setdefault(column, {})[fingerprint] = name
+                if metric_list := entry.provenance.get("metric_list"):
+                    names.setdefault("metric", {})[fingerprint] = metric_list["name"]
         return names
 
 

@@ -11,9 +11,9 @@ import numpy as np
 
 from ...analysis.statistics.bootstrap import compute_interval_from_draws, sum_under_weights
 from ...studies.base import AggregationOptions
-from .comparison_groups import RANK_POOLING_TOLERANCE, ScoredRows
+from .columns import RANK_POOLING_TOLERANCE
 from .metric_grid import MetricGrid
-from .seed_deviations import ValueReader
+from .scored_rows import ScoredRows
 
 MIN_METHODS = 3
 """Two methods can only be in the same order or in the opposite order."""
@@ -42,14 +42,16 @@ def measure_agreement(
     """Compare each pair of columns on the methods that have a line of their own in the table.
 
     Each column keeps its own images, as in the table. A resample weights an image equally in all
-    columns.
+    columns. A column without a direction has no ranking, and is left out.
     """
     methods = grid.listed_methods
     if len(methods) < MIN_METHODS or len(grid.columns) < 2:
         return []
     sign_K1 = np.array([[column.sign] for column in grid.columns])
     mean_KM = sign_K1 * np.array([[cell.mean for cell in x.cells] for x in methods]).T
-    is_scored_KM = np.isfinite(mean_KM)
+    is_scored_KM = np.isfinite(mean_KM) & (sign_K1 != 0)
+    if not is_scored_KM.any():
+        return []
     drawn_RKM, n_units_K = _resample_means(scored_rows, grid, is_scored_KM, options)
     drawn_RKM = sign_K1 * drawn_RKM
     agreements = []
@@ -72,13 +74,17 @@ def _resample_means(
     scored_rows: ScoredRows, grid: MetricGrid, is_scored_KM: np.ndarray, options: AggregationOptions
 ) -> tuple[np.ndarray, np.ndarray]:
     """Return the means (R, K, M) of the bootstrap, and the independent units of each column."""
-    reader, methods = ValueReader(scored_rows), grid.listed_methods
-    image_N = scored_rows.stored_rows.image_N
-    unit_n = np.zeros(image_N.max() + 1, scored_rows.unit_C.dtype)
-    unit_n[image_N] = scored_rows.unit_C[scored_rows.cluster_N]
+    methods = grid.listed_methods
+    places = {
+        group: (column, method)
+        for column, method in np.argwhere(is_scored_KM).tolist()
+        for group in methods[method].cells[column].groups
+    }
+    scores = scored_rows.arrange(places).average(places.__getitem__)
+    unit_n = scored_rows.unit_C[scores.cluster_n]
     value_nKM = np.full((len(unit_n), *is_scored_KM.shape), np.nan)
-    for column, method in np.argwhere(is_scored_KM):
-        value_nKM[:, column, method] = reader.read_pooled(methods[method].cells[column])
+    for place in scores.labels:
+        value_nKM[:, *place] = scores[place]
     has_value_nKM = np.isfinite(value_nKM)
     terms_n2KM = np.stack([np.where(has_value_nKM, value_nKM, 0), has_value_nKM], 1)
     sums = sum_under_weights(

@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from typing import Self
 
 from ...core.cell_record import CellRecord
-from ...runtime.sweep.definition import format_options, format_value
+from ...runtime.sweep.cell_names import name_values
+from ...runtime.sweep.definition import get_group_name
 
 CellOptions = tuple[tuple[str, str], ...]
 """The swept settings of one cell, with their values."""
@@ -27,20 +28,32 @@ class CellIndex:
                 fingerprints[options] = fingerprints.get(options, own) | own
         return cls(fingerprints if len(fingerprints) > 1 else {})
 
+    @property
+    def has_one_ranking(self) -> bool:
+        """Whether all cells share one ranking, because the sweep changes only the methods."""
+        options = (name for cell in self.fingerprints for name, _ in cell)
+        return all(get_group_name(name) == "methods" for name in options)
+
     def find_cells(self, fingerprints: Iterable[str]) -> frozenset[CellOptions]:
         """Return the cells that have any of some fingerprints."""
         wanted = set(fingerprints)
         return frozenset(cell for cell, own in self.fingerprints.items() if own & wanted)
+
+    def locate(self, fingerprints: Iterable[str]) -> int:
+        """Return the position in the sweep of the first cell that has any of some fingerprints."""
+        cells = self.find_cells(fingerprints)
+        positions = (i for i, cell in enumerate(self.fingerprints) if cell in cells)
+        return next(positions, len(self.fingerprints))
 
     def name_part(self, fingerprints: Iterable[str]) -> str:
         """Name the sweep cells that hold the fingerprints, or return "" for all cells or none."""
         cells = self.find_cells(fingerprints)
         return self.name_cells(cells) if 0 < len(cells) < len(self.fingerprints) else ""
 
-    def format_shared_options(self, fingerprints: Iterable[str]) -> str:
-        """Return the swept settings in which all cells of some fingerprints agree."""
+    def name_shared_options(self, fingerprints: Iterable[str]) -> str:
+        """Name the swept settings in which all cells of some fingerprints agree."""
         cells = self.find_cells(fingerprints)
-        return format_cell(_find_shared_options(cells)) if cells else ""
+        return self._name_options(_find_shared_options(cells)) if cells else ""
 
     def label_parts(self, parts: Sequence[tuple[Iterable[str], str]]) -> list[str]:
         """Label some tables, given the fingerprints of each and its label without a sweep.
@@ -54,22 +67,19 @@ class CellIndex:
         ]
 
     def name_cells(self, cells: Collection[CellOptions]) -> str:
-        """Return a phrase such as "the cell masking=blur" or "the 3 cells with masking=blur"."""
+        """Name some cells by the values that set them apart, as in "grid=3, blur" or "blur"."""
         if len(cells) == len(self.fingerprints):
             return "all cells"
-        first, *others = listed = [cell for cell in self.fingerprints if cell in cells]
-        if not others:
-            return f"the cell {format_cell(first)}"
+        listed = [cell for cell in self.fingerprints if cell in cells]
         common = _find_shared_options(listed)
         if listed == [cell for cell in self.fingerprints if set(common) <= set(cell)]:
-            return f"the {len(listed)} cells with {format_cell(common)}"
-        return f"the cells {'; '.join(map(format_cell, listed))}"
+            return self._name_options(common)
+        return "; ".join(map(self._name_options, listed))
+
+    def _name_options(self, options: CellOptions) -> str:
+        names = name_values(list(map(dict, self.fingerprints)))
+        return ", ".join(names[option] for option in options)
 
 
 def _find_shared_options(cells: Collection[CellOptions]) -> CellOptions:
     return tuple(option for option in min(cells) if all(option in cell for cell in cells))
-
-
-def format_cell(options: CellOptions) -> str:
-    """Write the settings of a cell as a command line has them."""
-    return format_value(format_options(dict(options)))

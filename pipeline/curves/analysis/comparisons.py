@@ -1,8 +1,8 @@
 """Compare methods image by image. docs/files.md explains the columns of the results."""
 
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import combinations
 from typing import Any
 
 import numpy as np
@@ -12,33 +12,23 @@ from ...analysis.statistics.intervals import (
     Conclusion,
     Estimate,
     compute_probability_above,
-    draw_conclusions,
     estimate_mean,
 )
 from ...analysis.statistics.paired import compare_paired, estimate_more_images
 from ...analysis.statistics.pooled_ratios import linearise_ratios
-from ...analysis.statistics.standings import (
-    compute_performance_profile,
-    compute_standings,
-)
-from ...analysis.statistics.value_ranges import get_difference_range
+from ...analysis.statistics.standings import compute_performance_profile, compute_standings
+from ...attribution.methods.base import MethodTraits
+from ...attribution.metrics.direction import MORE_IS_BETTER
 from ...core.components import suggest_names
 from ...errors import UsageError
 from ...studies.base import AggregationOptions
-from .comparison_groups import (
-    ComparedMethod,
-    ComparisonGroup,
-    ScoredRows,
-)
+from .columns import GridCell, GridColumn
 from .image_groups import ImageGroups
+from .scored_rows import ScoredRows
 
 Row = dict[str, Any]
-Conclusions = dict[tuple[int, int], Conclusion]
-"""The test of method i minus method j, by their indices in a comparison group."""
 
 PROFILE_THRESHOLDS = 41
-MIN_COMMON_IMAGES = 3
-"""Two methods are only compared if both have a value on at least this many images."""
 NOT_TOLD_APART = "not told apart"
 TOO_FEW_IMAGES = "too few images"
 
@@ -62,124 +52,44 @@ class Comparisons:
     by_attribute: list[Row] = field(default_factory=list)
 
 
-def find_conclusions(
-    groups: Sequence[ComparisonGroup], options: AggregationOptions
-) -> list[Conclusions]:
-    """Test all pairs of methods in each group, or raise `UsageError` for an unknown `against`."""
-    against = options.against
-    if against is not None and all(group.find_method(against) is None for group in groups):
-        labels = [member.label for group in groups for member in group.members]
+def check_reference(columns: Sequence[GridColumn], against: str | None) -> None:
+    """Raise `UsageError` if the option `against` names no method of the run."""
+    if against is not None and not any(column.find_cell(against) for column in columns):
+        labels = [cell.label for column in columns for cell in column.scored_cells]
         raise UsageError(
             f"against={against}: The run has no such method. {suggest_names(against, labels)}"
         )
-    return [compare_all_pairs(group, options.confidence) for group in groups]
-
-
-def list_beaten(group: ComparisonGroup, conclusions: Conclusions, winner: int | None) -> list[int]:
-    """Return the members that are significantly worse than one member."""
-    return [
-        method
-        for (method, reference), conclusion in conclusions.items()
-        if reference == winner and format_verdict(conclusion, group.sign) == "worse"
-    ]
-
-
-def collect_beaten(
-    groups: Sequence[ComparisonGroup], conclusions: Sequence[Conclusions]
-) -> dict[tuple[str, str], frozenset[str]]:
-    """Map each fingerprint and objective of a ranked group to the fingerprints that it beats."""
-    return {
-        (fingerprint, group.labels.objective): frozenset(
-            seed for x in list_beaten(group, tests, index) for seed in group.members[x].fingerprints
-        )
-        for group, tests in zip(groups, conclusions, strict=True)
-        if group.is_ranked
-        for index, member in enumerate(group.members)
-        for fingerprint in member.fingerprints
-    }
 
 
 def compare_methods(
     scored_rows: ScoredRows,
-    groups: Sequence[ComparisonGroup],
-    conclusions: Sequence[Conclusions],
+    columns: Sequence[GridColumn],
     image_groups: ImageGroups | None,
     options: AggregationOptions,
 ) -> Comparisons:
-    """Compare the methods within every comparison group of a run."""
+    """Compare the methods within every column of a run."""
     results = Comparisons()
-    for group, of_group in zip(groups, conclusions, strict=True):
-        for name, rows in vars(compare_within_group(group, options, of_group)).items():
-            getattr(results, name).extend(rows)
+    for column in columns:
+        labels = column.labels._asdict() | {"subset": options.subset, "quantity": options.quantity}
+        best = None if column.ranking.best is None else column.cells[column.ranking.best]
+        if best:
+            _add_standings(results, labels, column, scored_rows, options)
+        for reference, is_best in ((best, True), (column.find_cell(options.against), False)):
+            results.comparisons.extend(
+                labels | _compare_with_reference(column, cell, reference, options, is_best=is_best)
+                for cell in column.scored_cells
+                if reference and (cell.method, reference.method) in column.ranking.conclusions
+            )
+        results.profiles.extend(labels | row for row in _iter_profile_rows(column))
     if image_groups is not None:
         results.by_attribute.extend(_iter_attribute_rows(scored_rows, image_groups, options))
     return results
 
 
-def compare_within_group(
-    group: ComparisonGroup, options: AggregationOptions, conclusions: Conclusions | None = None
-) -> Comparisons:
-    """Rank the methods of one group, and test their differences unless `conclusions` does.
-
-    The field `by_attribute` of the result stays empty.
-    """
-    results = Comparisons()
-    labels: Row = {**group.labels._asdict(), "subset": options.subset, "quantity": options.quantity}
-    if group.best is not None:
-        _add_standings(results, labels, group, options)
-
-    conclusions = conclusions or compare_all_pairs(group, options.confidence)
-    for reference, is_best in ((group.best, True), (group.find_method(options.against), False)):
-        for method in range(len(group.members)):
-            if reference is None or (method, reference) not in conclusions:
-                continue
-            row = _compare_with_reference(
-                group, method, reference, conclusions[method, reference], options, is_best=is_best
-            )
-            results.comparisons.append(labels | row)
-
-    results.profiles.extend(labels | row for row in _iter_profile_rows(group))
-    return results
-
-
-def compare_all_pairs(group: ComparisonGroup, confidence: float) -> Conclusions:
-    """Test method i minus method j, for every pair (i, j) with enough images in common.
-
-    The result has both (i, j) and (j, i).
-    """
-    within = get_difference_range(group.value_range)
-    differences = {}
-    for pair in combinations(range(len(group.members)), 2):
-        difference_n, cluster_n = group.subtract(*pair)
-        if len(difference_n) >= MIN_COMMON_IMAGES:
-            differences[pair] = estimate_mean(difference_n, cluster_n, within=within)
-
-    best_pairs = [index for index, pair in enumerate(differences) if group.best in pair]
-    if len(best_pairs) != len(group.members) - 1:
-        best_pairs = []  # The leader can only be called the best if it meets every other method.
-    control_pairs = [
-        index
-        for index, (first, second) in enumerate(differences)
-        if group.members[first].is_control != group.members[second].is_control
-    ]
-    conclusions = draw_conclusions(
-        list(differences.values()),
-        confidence=confidence,
-        best=best_pairs,
-        controls=control_pairs,
-    )
-    by_pair = {}
-    for (first, second), conclusion in zip(differences, conclusions, strict=True):
-        by_pair[first, second] = conclusion
-        by_pair[second, first] = conclusion.reverse()
-    return by_pair
-
-
 def _compare_with_reference(
-    group: ComparisonGroup,
-    method: int,
-    reference: int,
-    conclusion: Conclusion,
+    column: GridColumn,
+    cell: GridCell,
+    reference: GridCell,
     options: AggregationOptions,
     *,
     is_best: bool,
@@ -187,44 +97,47 @@ def _compare_with_reference(
     """Return the columns of comparisons.parquet for one method and one reference.
 
     `is_best` is True if the data chose the reference, and False if the option `against` did.
+    Under a metric without a direction, the columns that depend on it are null.
     """
-    member = group.members[method]
-    reference_member = group.members[reference]
-    difference_n, cluster_n = group.subtract(method, reference)
-    paired = compare_paired(difference_n, cluster_n, confidence=options.confidence)
+    conclusion = column.ranking.conclusions[cell.method, reference.method]
+    differences = column.ranking.scores.subtract(cell.method, reference.method)
+    paired = compare_paired(*differences, confidence=options.confidence)
     factor = conclusion.correction_factor
     p_higher = compute_probability_above(paired.mean, 0.0, factor)
     p_above_margin = compute_probability_above(paired.mean, options.margin, factor)
     p_below_margin = 1 - compute_probability_above(paired.mean, -options.margin, factor)
-    more_is_better = group.sign > 0
+
+    def choose(if_more_is_better: float, if_less_is_better: float) -> float | None:
+        return {1: if_more_is_better, -1: if_less_is_better}.get(column.sign)
+
     return {
-        **_get_member_columns(member),
-        "fingerprint": member.fingerprints[0],
-        "seeds": len(member.fingerprints),
-        "against": reference_member.name.title,
-        "against_fingerprint": reference_member.fingerprints[0],
+        **_name_method(cell),
+        "fingerprint": cell.fingerprints[0],
+        "seeds": len(cell.groups),
+        "against": reference.name.title,
+        "against_fingerprint": reference.fingerprints[0],
         "chosen": is_best,
-        "own_masking": member.own_masking,
-        "against_own_masking": reference_member.own_masking,
-        "more_is_better": more_is_better,
+        "own_masking": _searches_own_masking(cell),
+        "against_own_masking": _searches_own_masking(reference),
+        "more_is_better": MORE_IS_BETTER[column.sign],
         "n": paired.mean.n,
         "clusters": paired.mean.clusters,
         "design_effect": paired.mean.design_effect,
-        "verdict": format_verdict(conclusion, group.sign),
+        "verdict": format_verdict(conclusion, get_verdict_sign(column, cell, reference)),
         "difference": paired.mean.mean,
         "difference_low": conclusion.low,
         "difference_high": conclusion.high,
-        "better": paired.above if more_is_better else paired.below,
-        "worse": paired.below if more_is_better else paired.above,
+        "better": choose(paired.above, paired.below),
+        "worse": choose(paired.below, paired.above),
         "equal": paired.equal,
-        "improvement": paired.improvement.mean if more_is_better else 1 - paired.improvement.mean,
+        "improvement": choose(paired.improvement.mean, 1 - paired.improvement.mean),
         "p": paired.p,
         "rank_biserial": paired.rank_biserial,
         "cohens_dz": paired.cohens_dz,
-        "probability_better": p_higher if more_is_better else 1 - p_higher,
+        "probability_better": choose(p_higher, 1 - p_higher),
         "margin": options.margin,
-        "probability_better_by_margin": p_above_margin if more_is_better else p_below_margin,
-        "probability_worse_by_margin": p_below_margin if more_is_better else p_above_margin,
+        "probability_better_by_margin": choose(p_above_margin, p_below_margin),
+        "probability_worse_by_margin": choose(p_below_margin, p_above_margin),
         "detectable": paired.detectable,
         "more_images": _estimate_images_to_decide(paired.mean, conclusion, options.confidence),
         "p_holm": conclusion.p,
@@ -244,72 +157,91 @@ def _estimate_images_to_decide(
     return estimate_more_images(difference, 1 - (1 - confidence) / conclusion.correction_factor)
 
 
+def get_verdict_sign(column: GridColumn, cell: GridCell, reference: GridCell) -> int:
+    """Return the direction by which one of two methods may be called better, or 0 if neither may.
+
+    A search is not better because it is ahead on a curve that it alone has optimised.
+    """
+    leader = cell if column.sign * (cell.mean - reference.mean) > 0 else reference
+    is_favoured = leader.is_optimised and cell.is_optimised != reference.is_optimised
+    return 0 if is_favoured else column.sign
+
+
+def name_difference(difference: float, sign: int) -> str:
+    """Call a significant difference better or worse, or else higher or lower if `sign` is 0."""
+    if not sign:
+        return "higher" if difference > 0 else "lower"
+    return "better" if sign * difference > 0 else "worse"
+
+
 def format_verdict(conclusion: Conclusion, sign: int) -> str:
     """Return the value of the column `verdict` for a method minus its reference."""
     if not conclusion.is_significant:
         return TOO_FEW_IMAGES if conclusion.outcome == "few" else NOT_TOLD_APART
-    return "better" if (conclusion.outcome == "above") == (sign > 0) else "worse"
+    return name_difference(1 if conclusion.outcome == "above" else -1, sign)
 
 
-def _get_member_columns(member: ComparedMethod) -> Row:
+def _name_method(cell: GridCell) -> Row:
     """Return the columns that name a method in all result files."""
-    return {"method": member.name.title, "label": member.label}
+    return {"method": cell.name.title, "label": cell.label}
+
+
+def _searches_own_masking(cell: GridCell) -> bool:
+    return cell.groups[0].has_own_masking and bool(
+        MethodTraits(cell.groups[0].settings.method).searches
+    )
 
 
 def _add_standings(
-    results: Comparisons, labels: Row, group: ComparisonGroup, options: AggregationOptions
+    results: Comparisons,
+    labels: Row,
+    column: GridColumn,
+    scored_rows: ScoredRows,
+    options: AggregationOptions,
 ) -> None:
     """Append the rows of standings.parquet and ranks.parquet, which rank the displayed means."""
-    value_nM = group.value_nM[:, group.scored]
-    is_used_n = np.isfinite(value_nM).all(1)
-    if not is_used_n.any():
+    scores, n_methods = column.ranking.scores.keep_common_images(), len(column.scored_cells)
+    if not len(scores.image_n):
         return
     standings = compute_standings(
-        group.sign * value_nM[is_used_n],
-        group.unit_n[is_used_n],
+        column.sign * scores.value_Rn.T,
+        scored_rows.unit_C[scores.cluster_n],
         resamples=options.resamples,
         seed=options.seed,
     )
-    ranks_MP = standings.ranks_MP
-    best_M = standings.best_M
-    n_methods = len(group.scored)
-    for index, position in enumerate(group.scored):
-        member = group.members[position]
-        cumulative_P = ranks_MP[index].cumsum()
-        member_columns = {**labels, **_get_member_columns(member)}
+    for index, cell in enumerate(column.scored_cells):
+        ranks_P, names = standings.ranks_MP[index], labels | _name_method(cell)
+        seed_means = scored_rows.arrange(cell.groups).means.values() if cell.groups[1:] else ()
         standing = {
-            "fingerprint": member.fingerprints[0],
-            "seeds": len(member.fingerprints),
-            "own_masking": member.own_masking,
-            "more_is_better": group.sign > 0,
-            "n": int(is_used_n.sum()),
-            "mean": float(group.sign * standings.mean_M[index]),
-            "probability_best": float(best_M[index]),
-            "rank": float(ranks_MP[index] @ np.arange(1, n_methods + 1)),
-            "rank_low": int(np.searchsorted(cumulative_P, 0.025)) + 1,
-            "rank_high": min(int(np.searchsorted(cumulative_P, 0.975)) + 1, n_methods),
-            "seeds_sd": group.seeds_sd[position],
+            "fingerprint": cell.fingerprints[0],
+            "seeds": len(cell.groups),
+            "own_masking": _searches_own_masking(cell),
+            "more_is_better": column.sign > 0,
+            "n": len(scores.image_n),
+            "mean": float(column.sign * standings.mean_M[index]),
+            "probability_best": float(standings.best_M[index]),
+            "rank": float(ranks_P @ np.arange(1, n_methods + 1)),
+            "rank_low": int(np.searchsorted(ranks_P.cumsum(), 0.025)) + 1,
+            "rank_high": min(int(np.searchsorted(ranks_P.cumsum(), 0.975)) + 1, n_methods),
+            "seeds_sd": float(np.std([*seed_means], ddof=1)) if seed_means else math.nan,
         }
-        results.standings.append(member_columns | standing)
-        for rank, probability in enumerate(ranks_MP[index].tolist(), start=1):
-            results.ranks.append(member_columns | {"rank": rank, "probability": probability})
+        results.standings.append(names | standing)
+        for rank, probability in enumerate(ranks_P.tolist(), start=1):
+            results.ranks.append(names | {"rank": rank, "probability": probability})
 
 
-def _iter_profile_rows(group: ComparisonGroup) -> Iterator[Row]:
-    """Yield each method's performance profile, on thresholds that span all values of the group.
+def _iter_profile_rows(column: GridColumn) -> Iterator[Row]:
+    """Yield each method's performance profile, on thresholds that span all values of the column.
 
-    A profile is the fraction of images whose value is above each threshold. Nothing is yielded if
-    the group has no finite value.
+    A profile is the fraction of images whose value is above each threshold.
     """
-    finite_values = group.value_nM[np.isfinite(group.value_nM)]
-    if not len(finite_values):
-        return
-    thresholds_T = np.linspace(finite_values.min(), finite_values.max(), PROFILE_THRESHOLDS)
-    for index, member in enumerate(group.members):
-        value_n = group.value_nM[:, index]
+    scores = column.ranking.scores
+    for cell in column.scored_cells:
+        bounds = np.nanmin(scores.value_Rn), np.nanmax(scores.value_Rn)
+        thresholds_T, value_n = np.linspace(*bounds, PROFILE_THRESHOLDS), scores[cell.method]
         fractions_T = compute_performance_profile(value_n[np.isfinite(value_n)], thresholds_T)
         for threshold, fraction in zip(thresholds_T.tolist(), fractions_T.tolist(), strict=True):
-            yield _get_member_columns(member) | {"threshold": threshold, "share_above": fraction}
+            yield _name_method(cell) | {"threshold": threshold, "share_above": fraction}
 
 
 def _iter_attribute_rows(
@@ -318,8 +250,7 @@ def _iter_attribute_rows(
     """Yield the mean and interval of each group of rows for each value of an image attribute."""
     counts = scored_rows.stored_rows.rows["counts"]
     names, code_N = image_groups.values, image_groups.code_N
-    for index, key in enumerate(scored_rows.keys):
-        rows = scored_rows.counted_rows[index]
+    for group, rows in scored_rows.counted_rows.items():
         rows = rows[np.isfinite(scored_rows.value_N[rows])]
         for attribute_value, own in zip(
             names, split_by_group(code_N[rows], len(names)), strict=True
@@ -331,11 +262,11 @@ def _iter_attribute_rows(
                 linearise_ratios(counts.take(row_n)) if is_pooled else scored_rows.value_N[row_n],
                 scored_rows.cluster_N[row_n],
                 confidence=options.confidence,
-                within=scored_rows.get_value_range(index, scored_rows.quantity),
+                within=group.get_value_range(scored_rows.quantity),
             )
             yield {
-                **key,
-                "title": scored_rows.names[key["fingerprint"]].title,
+                **group.key,
+                "title": group.name.title,
                 "attribute": options.by,
                 "is": attribute_value,
                 "n": estimate.n,

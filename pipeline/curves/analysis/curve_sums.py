@@ -22,7 +22,7 @@ from ...core.components.limits import AUC_COLUMNS, NORMALISED_AUC
 from ...core.storage.parts import to_float_array
 from ...studies.base import AggregationOptions
 from ..rows import hide_sampled_curves
-from .comparison_groups import ScoredRows
+from .common_images import mark_counted_rows
 from .curve_points import CurvePoints
 from .curve_readout import (
     AREA_BUDGETS_PERCENT,
@@ -31,6 +31,7 @@ from .curve_readout import (
     compute_highest_confidence,
     compute_least_removed,
 )
+from .scored_rows import ScoredRows
 
 DEFAULT_MEASURE = "auc_probability"
 """The measure of a row that names no other measure."""
@@ -45,7 +46,12 @@ MEAN_COLUMNS = ("flip", "evaluations", "seconds")
 REMOVAL_COLUMNS = ("least_removed", f"changed_{SMALL_AREA_PERCENT}")
 PARTIAL_COLUMNS = (NORMALISED_AUC, *REMOVAL_COLUMNS)
 """The values that are undefined for some images. Their means cover the other images."""
-STREAMED_COLUMNS = ("fraction", "stride", *CURVE_COLUMNS, DEFAULT_MEASURE, "flip", "seconds")
+FLIP_COLUMNS = ("n_players", "flip_probability", "whole_probability")
+"""What a row's `flip` is compared with: its players, and its probabilities there and at its end."""
+STREAMED_COLUMNS = (
+    *("fraction", "stride", *CURVE_COLUMNS),
+    *(DEFAULT_MEASURE, "flip", "n_players", "seconds"),
+)
 
 MIN_PROBABILITY_RANGE = 0.01
 """The AUC is only normalised if the whole image exceeds the empty image by more than this."""
@@ -59,7 +65,8 @@ class CurveReadings:
     """What the curves of a run add to the values of its N rows.
 
     Attributes:
-        columns: `flip`, `seconds`, `HIGHEST_COLUMNS` and `PARTIAL_COLUMNS` of each row, or NaN.
+        columns: `flip`, `seconds`, `FLIP_COLUMNS`, `HIGHEST_COLUMNS` and `PARTIAL_COLUMNS` of each
+            row, or NaN. A row has a `flip` only if all methods of its column flip on its image.
         has_curve_N: Whether each row has a whole curve.
         missed_NB: Whether each curve has no step inside each area budget.
         sums: The sums of the K values, by group and by the keys of `CORRECTNESS_NAMES`.
@@ -87,7 +94,9 @@ def read_curves(
     """Stream the successful rows of a run."""
     stored_rows, n_rows = scored_rows.stored_rows, len(scored_rows.stored_rows)
     columns = {name: np.full(n_rows, np.nan) for name in ("flip", "seconds", *PARTIAL_COLUMNS)}
-    columns |= {name: np.full(n_rows, np.nan, np.float32) for name in HIGHEST_COLUMNS}
+    columns |= {
+        name: np.full(n_rows, np.nan, np.float32) for name in (*HIGHEST_COLUMNS, *FLIP_COLUMNS)
+    }
     missed_NB = np.zeros((n_rows, len(AREA_BUDGETS_PERCENT)), bool)
     readings = CurveReadings(columns, np.zeros(n_rows, bool), missed_NB, {}, {})
     needs_bootstrap_N = _mark_bootstrapped_rows(scored_rows)
@@ -111,6 +120,13 @@ def read_curves(
     if len(whole_n := np.flatnonzero(readings.has_curve_N & in_sampled_group_N)):
         whole_rows = stored_rows.read_columns(STREAMED_COLUMNS, whole_n)
         keep_points(([], _read_points(scored_rows, whole_n, whole_rows)))
+    is_common_N = mark_counted_rows(
+        [group.labels for group in scored_rows.groups],
+        scored_rows.group_N,
+        stored_rows.image_N,
+        np.isfinite(columns["flip"]),
+    )
+    columns["flip"][~is_common_N] = np.nan
     return readings
 
 
@@ -137,10 +153,9 @@ def _mark_bootstrapped_rows(scored_rows: ScoredRows) -> np.ndarray:
     """Mark the rows that enter a mean curve for which the moments do not suffice."""
     correct_N, cluster_N = scored_rows.stored_rows.correct_N, scored_rows.cluster_N
     needs_bootstrap_N = np.zeros(len(cluster_N), bool)
-    for key, row_n in zip(scored_rows.keys, scored_rows.counted_rows, strict=True):
-        is_pooled = len(scored_rows.list_seeds(key["fingerprint"])) > 1
+    for group, row_n in scored_rows.counted_rows.items():
         for rows in (row_n, *(row_n[correct_N[row_n] == value] for value in CORRECTNESS_NAMES)):
-            if is_pooled or not suits_moments(cluster_N[rows]):
+            if group.pool or not suits_moments(cluster_N[rows]):
                 needs_bootstrap_N[rows] = True
     return needs_bootstrap_N
 
@@ -157,17 +172,21 @@ def _read_batch(
     is_sampled_n = np.asarray(table["stride"].is_valid())
     points = _read_points(scored_rows, row_n[is_sampled_n], table.filter(is_sampled_n))
     table = hide_sampled_curves(table).combine_chunks()
-    for name in ("flip", "seconds"):
+    for name in ("flip", "n_players", "seconds"):
         readings.columns[name][row_n] = to_float_array(table[name])
     readings.has_curve_N[row_n] = has_curve_n = np.asarray(table["fraction"].is_valid())
     group_n, blocks = scored_rows.group_N[row_n], []
-    for group in np.unique(group_n[has_curve_n]):
-        positions = np.flatnonzero(has_curve_n & (group_n == group))
+    for index in np.unique(group_n[has_curve_n]):
+        group = scored_rows.groups[index]
+        positions = np.flatnonzero(has_curve_n & (group_n == index))
         rows, own = row_n[positions], table.take(positions)
-        is_deletion_n = np.full(len(rows), scored_rows.keys[group]["objective"] == "deletion")
+        is_deletion_n = np.full(len(rows), group.objective == "deletion")
         curves = RaggedCurves(own["fraction"])
+        probability_P, _ = curves.flatten(own["probability"])
+        if group.settings.metric.takes_players(group.measure, group.objective):
+            _read_flips(readings.columns, rows, curves, probability_P)
         highest_nB, readings.missed_NB[rows] = compute_highest_confidence(own)
-        normalised_n = _normalise_auc(own, curves, is_deletion_n)
+        normalised_n = _normalise_auc(own, curves, probability_P, is_deletion_n)
         scalars = (*highest_nB.T, normalised_n, *compute_least_removed(own, is_deletion_n))
         for name, values_n in zip((*HIGHEST_COLUMNS, *PARTIAL_COLUMNS), scalars, strict=True):
             readings.columns[name][rows] = values_n
@@ -182,6 +201,25 @@ def _read_batch(
     return blocks, points
 
 
+def _read_flips(
+    columns: Mapping[str, np.ndarray],
+    row_n: np.ndarray,
+    curves: RaggedCurves,
+    probability_P: np.ndarray,
+) -> None:
+    """Enter the flips of curves that take one player per step, with their probabilities."""
+    has_flip_n = columns["flip"][row_n] < curves.length_n
+    row_m, last_m = row_n[has_flip_n], curves.end_n[has_flip_n] - 1
+    point_m = curves.first_n[has_flip_n] + columns["flip"][row_m].astype(int)
+    columns["flip_probability"][row_m] = probability_P[point_m]
+    columns["whole_probability"][row_m] = probability_P[last_m]
+    # After an incomplete order, the curve's last step takes all remaining players at once.
+    late_rows = row_m[point_m == last_m]
+    columns["flip"][late_rows] = np.fmax(
+        columns["flip"][late_rows], columns["n_players"][late_rows]
+    )
+
+
 def _read_points(scored_rows: ScoredRows, row_n: np.ndarray, table: pa.Table) -> PointsBySubset:
     """Return the points of some rows' curves, by group and by the keys of `CORRECTNESS_NAMES`."""
     group_n, correct_n = scored_rows.group_N[row_n], scored_rows.stored_rows.correct_N[row_n]
@@ -192,13 +230,14 @@ def _read_points(scored_rows: ScoredRows, row_n: np.ndarray, table: pa.Table) ->
     return points
 
 
-def _normalise_auc(rows: pa.Table, curves: RaggedCurves, is_deletion_n: np.ndarray) -> np.ndarray:
+def _normalise_auc(
+    rows: pa.Table, curves: RaggedCurves, probability_P: np.ndarray, is_deletion_n: np.ndarray
+) -> np.ndarray:
     """Rescale each AUC so that the empty image's probability is 0 and the whole image's is 1.
 
     The result is NaN unless the whole image's probability exceeds the empty image's by more than
     `MIN_PROBABILITY_RANGE`.
     """
-    probability_P, _ = curves.flatten(rows["probability"])
     first_n = probability_P[curves.first_n]
     last_n = probability_P[curves.end_n - 1]
     empty_n = np.where(is_deletion_n, last_n, first_n)

@@ -5,7 +5,7 @@ Bonferroni's correction for their number, so equal methods seldom show any signi
 """
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -13,19 +13,25 @@ import numpy as np
 
 from ...analysis.statistics.groups import split_by_group
 from ...analysis.statistics.intervals import (
-    Conclusion,
     Estimate,
     estimate_mean,
     get_min_sample_size,
     has_too_few_samples,
 )
 from ...analysis.statistics.pooled_ratios import linearise_ratios
+from ...analysis.statistics.score_array import align_rows
 from ...analysis.statistics.value_ranges import get_difference_range
 from ...studies.base import AggregationOptions
-from .comparison_groups import ComparisonGroup, GroupLabels
-from .comparisons import NOT_TOLD_APART, TOO_FEW_IMAGES, Conclusions, format_verdict
+from .columns import GridCell, GridColumn
+from .comparisons import (
+    NOT_TOLD_APART,
+    TOO_FEW_IMAGES,
+    format_verdict,
+    get_verdict_sign,
+    name_difference,
+)
 from .image_groups import ImageGroups
-from .metric_grid import GridCell, GridColumn, GridMethod, MetricGrid
+from .metric_grid import GridMethod, MetricGrid
 from .scores import Scores
 
 N_EXTREMES = 10
@@ -72,8 +78,8 @@ class Contrast:
     Attributes:
         index: The position of the column in its grid.
         is_optimised: Whether either method has searched on the column's curve.
-        wins: The images with the largest wins, from the largest. It is None for estimated values,
-            whose errors would decide the ranking. `losses` are their opposite.
+        wins: The images with the largest wins, from the largest. It is None without a direction,
+            and for estimated values, whose errors would decide. `losses` are their opposite.
     """
 
     grid: MetricGrid
@@ -95,21 +101,18 @@ class Contrast:
 def contrast_methods(
     scores: Scores,
     grids: Sequence[MetricGrid],
-    tests: Mapping[GroupLabels, tuple[ComparisonGroup, Conclusions]],
     image_groups: ImageGroups | None,
     options: AggregationOptions,
 ) -> list[Contrast]:
     """Compare each method of each table with `against`, or else with the table's best method."""
     contrasts: list[Contrast] = []
     owners, estimates = [], []
-    for grid, index, method, reference in _iter_pairs(grids, tests, options.against):
+    for grid, index, method, reference in _iter_pairs(grids, options.against):
         column, cells = grid.columns[index], (method.cells[index], reference.cells[index])
-        pair = _PairedRows(scores, *cells)
+        pair = _PairedRows(scores, column, *cells)
         if not len(pair.row_n):
             continue
-        group, conclusions = tests[column.labels]
-        members = _find_member(group, cells[0]), _find_member(group, cells[1])
-        is_estimate = column.settings is not None and column.settings.is_estimate(column.objective)
+        can_rank = column.sign and not column.is_estimate
         contrasts.append(
             Contrast(
                 grid=grid,
@@ -117,13 +120,13 @@ def contrast_methods(
                 method=method,
                 reference=reference,
                 is_optimised=any(cell.is_optimised for cell in cells),
-                overall=_describe_all_images(pair, conclusions.get(members), column.sign),
-                wins=None if is_estimate else pair.find_extremes(column.sign),
-                losses=None if is_estimate else pair.find_extremes(-column.sign),
+                overall=pair.describe_all_images(),
+                wins=pair.find_extremes(column.sign) if can_rank else None,
+                losses=pair.find_extremes(-column.sign) if can_rank else None,
             )
         )
         if image_groups is not None:
-            for estimate in pair.estimate_groups(image_groups, group):
+            for estimate in pair.estimate_groups(image_groups):
                 owners.append(contrasts[-1])
                 estimates.append(estimate)
     for owner, difference in zip(owners, judge_groups(estimates, options.confidence), strict=True):
@@ -141,7 +144,7 @@ def judge_groups(groups: Sequence[GroupEstimate], confidence: float) -> Iterator
             yield Difference(*known)
             continue
         low, high = group.estimate.compute_interval(confidence)
-        verdict = "better" if group.sign * group.estimate.mean > 0 else "worse"
+        verdict = name_difference(group.estimate.mean, group.sign)
         yield Difference(*known, low, high, verdict if low > 0 or high < 0 else NOT_TOLD_APART)
 
 
@@ -152,40 +155,27 @@ def _can_be_tested(group: GroupEstimate, confidence: float) -> bool:
 
 
 def _iter_pairs(
-    grids: Sequence[MetricGrid],
-    tests: Mapping[GroupLabels, tuple[ComparisonGroup, Conclusions]],
-    against: str | None,
+    grids: Sequence[MetricGrid], against: str | None
 ) -> Iterator[tuple[MetricGrid, int, GridMethod, GridMethod]]:
     """Yield each method's columns. Controls are left out if the table has further methods."""
     for grid in grids:
-        if (reference := _find_reference(grid, tests, against)) is None:
+        if (reference := _find_reference(grid, against)) is None:
             continue
         others = [method for method in grid.methods if method is not reference]
         for method in [method for method in others if not method.is_control] or others:
-            for index in range(len(grid.columns)):
-                if method.cells[index].n and reference.cells[index].n:
+            for index, column in enumerate(grid.columns):
+                if all(x.cells[index].method in column.ranking.scores for x in (method, reference)):
                     yield grid, index, method, reference
 
 
-def _find_reference(
-    grid: MetricGrid,
-    tests: Mapping[GroupLabels, tuple[ComparisonGroup, Conclusions]],
-    against: str | None,
-) -> GridMethod | None:
+def _find_reference(grid: MetricGrid, against: str | None) -> GridMethod | None:
     for index, column in enumerate(grid.columns):
-        if column.cells:
-            group, _ = tests[column.labels]
-            member = group.best if against is None else group.find_method(against)
-            for method in grid.methods:
-                if member is not None and member == _find_member(group, method.cells[index]):
-                    return method
+        cell = column.find_cell(against)
+        chosen = column.ranking.best if against is None else cell and cell.method
+        for method in grid.methods:
+            if method.cells[index].method == chosen:
+                return method
     return grid.methods[0] if against is None else None
-
-
-def _find_member(group: ComparisonGroup, cell: GridCell) -> int:
-    """Return the index of a cell's method among those that were tested, or -1."""
-    members = enumerate(group.members)
-    return next((i for i, x in members if set(x.fingerprints) & set(cell.fingerprints)), -1)
 
 
 class _PairedRows:
@@ -195,24 +185,23 @@ class _PairedRows:
         row_n: The rows of the first method's first seed.
     """
 
-    def __init__(self, scores: Scores, first: GridCell, second: GridCell):
-        self._scores, self._rows = scores, scores.scored_rows
-        image_N = self._rows.stored_rows.image_N
-        rows_SI = [self._list_rows_by_image(cell, image_N) for cell in (first, second)]
-        is_common_I = (np.concatenate(rows_SI) >= 0).all(0)
-        self._rows_Sn = [row_SI[:, is_common_I] for row_SI in rows_SI]
-        self.row_n = self._rows_Sn[0][0]
-        first_n, second_n = (self._rows.value_N[row_Sn].mean(0) for row_Sn in self._rows_Sn)
-        self.difference_n = first_n - second_n
+    def __init__(self, scores: Scores, column: GridColumn, first: GridCell, second: GridCell):
+        self._scores, self._rows, self._ranking = scores, scores.scored_rows, column.ranking
+        self._methods = first.method, second.method
+        self._sign = get_verdict_sign(column, first, second)
+        rows = [self._rows.counted_rows[group] for group in (*first.groups, *second.groups)]
+        row_Sn, _ = align_rows(rows, self._rows.stored_rows.image_N)
+        row_Sn = row_Sn[:, ((row_Sn >= 0) & np.isfinite(self._rows.value_N[row_Sn])).all(0)]
+        self._rows_Sn = np.split(row_Sn, [len(first.groups)])
+        self.row_n = row_Sn[0]
 
-    def _list_rows_by_image(self, cell: GridCell, image_N: np.ndarray) -> np.ndarray:
-        groups = self._rows.find_groups(cell.fingerprints, cell.summary["objective"])
-        row_SI = np.full((len(groups), image_N[-1] + 1), -1)
-        for row_I, group in zip(row_SI, groups, strict=True):
-            rows = self._rows.counted_rows[group]
-            rows = rows[np.isfinite(self._rows.value_N[rows])]
-            row_I[image_N[rows]] = rows
-        return row_SI
+    def describe_all_images(self) -> Difference:
+        """Return the difference with the interval and the verdict of the main table's test."""
+        estimate = self._ranking.scores.contrast(*self._methods)
+        known = None, estimate.n, estimate.mean
+        if (test := self._ranking.conclusions.get(self._methods)) is None:
+            return Difference(*known)
+        return Difference(*known, test.low, test.high, format_verdict(test, self._sign))
 
     def find_extremes(self, sign: int) -> list[Extreme]:
         """Return the images on which `sign` times the difference is positive and largest."""
@@ -225,34 +214,22 @@ class _PairedRows:
             if lead_n[i] > 0
         ]
 
-    def estimate_groups(
-        self, image_groups: ImageGroups, group: ComparisonGroup
-    ) -> Iterator[GroupEstimate]:
+    def estimate_groups(self, image_groups: ImageGroups) -> Iterator[GroupEstimate]:
         """Yield the mean difference of each group that has images."""
         counts = self._rows.stored_rows.rows["counts"]
         is_pooled = counts[int(self.row_n[0])].is_valid
-        cluster_n, within = (
-            self._rows.cluster_N[self.row_n],
-            get_difference_range(group.value_range),
-        )
+        within = get_difference_range(self._ranking.value_range)
+
+        def read_values(row_m: np.ndarray) -> np.ndarray:
+            # A ratio of sums has to be formed within the group.
+            return linearise_ratios(counts.take(row_m)) if is_pooled else self._rows.value_N[row_m]
+
         positions = split_by_group(image_groups.code_N[self.row_n], len(image_groups.names))
         for name, own in zip(image_groups.names, positions, strict=True):
-            if not len(own):
-                continue
-            difference_m = self.difference_n[own]
-            if is_pooled:  # A ratio of sums has to be formed within the group.
+            if len(own):
                 first_m, second_m = (
-                    np.mean([linearise_ratios(counts.take(row_n[own])) for row_n in row_Sn], 0)
-                    for row_Sn in self._rows_Sn
+                    np.mean([*map(read_values, x[:, own])], 0) for x in self._rows_Sn
                 )
-                difference_m = first_m - second_m
-            estimate = estimate_mean(difference_m, cluster_n[own], within=within)
-            yield GroupEstimate(name, estimate, int(np.count_nonzero(difference_m)), group.sign)
-
-
-def _describe_all_images(pair: _PairedRows, conclusion: Conclusion | None, sign: int) -> Difference:
-    """Return the difference with the interval and the verdict of the main table's test."""
-    known = None, len(pair.row_n), float(pair.difference_n.mean())
-    if conclusion is None:
-        return Difference(*known)
-    return Difference(*known, conclusion.low, conclusion.high, format_verdict(conclusion, sign))
+                difference_m, cluster_m = first_m - second_m, self._rows.cluster_N[self.row_n[own]]
+                estimate = estimate_mean(difference_m, cluster_m, within=within)
+                yield GroupEstimate(name, estimate, int(np.count_nonzero(difference_m)), self._sign)

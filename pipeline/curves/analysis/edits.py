@@ -7,13 +7,14 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...analysis.statistics.intervals import estimate_mean, has_too_few_samples
+from ...analysis.statistics.intervals import has_too_few_samples
 from ...analysis.statistics.pooled_ratios import linearise_ratios
-from ...attribution.metrics.direction import get_direction_sign
+from ...analysis.statistics.score_array import ScoreArray
 from ...core.storage import RunDir
 from ...core.storage.versions import VersionRecord
-from .comparison_groups import ScoredRows
+from .comparisons import name_difference
 from .curve_sums import DEFAULT_MEASURE
+from .scored_rows import ScoredRows
 
 _ROW_COLUMNS = ["shard", "key", "objective"]
 _READ_COLUMNS = [*_ROW_COLUMNS, "content", "value", "counts", DEFAULT_MEASURE]
@@ -52,8 +53,8 @@ def compare_with_previous_versions(scored_rows: ScoredRows, confidence: float) -
         return _keep_scored_rows(new), _keep_scored_rows(old)
 
     results = []
-    for index, key in enumerate(scored_rows.keys):
-        fingerprint, objective = key["fingerprint"], key["objective"]
+    for group in scored_rows.groups:
+        fingerprint, objective = group.fingerprint, group.objective
         version = record.current.get(fingerprint)
         previous = version and record.previous.get(version.lineage)
         if not version or not previous or previous.metric_code != version.metric_code:
@@ -72,26 +73,23 @@ def compare_with_previous_versions(scored_rows: ScoredRows, confidence: float) -
             continue
         new_n, old_n = _read_values(new.take(pairs["new"])), _read_values(old.take(pairs["old"]))
         cluster_n = np.asarray(new["cluster"].take(pairs["new"]))
-        estimate = estimate_mean(new_n - old_n, cluster_n, confidence=confidence)
-        low, high = estimate.compute_interval(confidence)
-        measure = scored_rows.measures[index]
-        sign = get_direction_sign(
-            measure, objective, scored_rows.settings[fingerprint].metric.directions
-        )
+        versions = ScoreArray.from_values({"new": new_n, "previous": old_n}, cluster_n)
+        estimate = versions.contrast("new", "previous", confidence=confidence)
+        low, high = estimate.low, estimate.high
         outcome = "no clear difference" if (new_n != old_n).any() else "the same"
         if outcome != "the same" and has_too_few_samples(estimate, confidence):
             outcome = "too few images for a conclusion"
         elif low > 0 or high < 0:
-            outcome = "better" if sign * estimate.mean > 0 else "worse"
+            outcome = name_difference(estimate.mean, group.get_sign())
         results.append(
             Edit(
-                title=scored_rows.names[fingerprint].title,
-                method=key["method"],
+                title=group.name.title,
+                method=group.name.method,
                 fingerprint=fingerprint,
                 objective=objective,
-                measure=measure,
+                measure=group.measure,
                 n=len(pairs),
-                previous=float(old_n.mean()),
+                previous=versions.means["previous"],
                 difference=estimate.mean,
                 low=low,
                 high=high,

@@ -20,8 +20,8 @@ from ...analysis.statistics.intervals import Interval, estimate_mean, get_min_sa
 from ...attribution.methods.interaction import split_step_gains
 from ...core.storage.parts import find_distinct_rows, to_float_array
 from ..rows import restore_method_orders
-from .comparison_groups import ScoredRows
 from .curve_readout import flatten_lists
+from .scored_rows import ScoredRows
 
 STEP_COLUMNS = ("order", "own_value", "interaction", "log_odds")
 CURVE_TOLERANCE = 1e-2
@@ -35,12 +35,12 @@ def list_interaction_shares(
     report_progress: Callable[[float], None],
 ) -> list[Record]:
     """Return the shares of each group of rows by `target`, which is None for all classes."""
-    keys, stored_rows = scored_rows.keys, scored_rows.stored_rows
-    groups = [index for index, key in enumerate(keys) if key["masking"] == key["curve_masking"]]
+    stored_rows = scored_rows.stored_rows
+    groups = [group for group in scored_rows.groups if group.has_own_masking]
     gain_N, interaction_N = parts_2N = np.full((2, len(stored_rows)), np.nan)
     for row_n, parts_2n in stored_rows.map_batches(
         (*STEP_COLUMNS, "method_order", "flip"),
-        scored_rows.mark_groups(groups) & has_curve_N,
+        scored_rows.mark_counted_rows(groups) & has_curve_N,
         partial(_measure_batch, scored_rows),
         report_progress,
     ):
@@ -48,8 +48,8 @@ def list_interaction_shares(
 
     records = []
     target_N = to_float_array(stored_rows.rows["target"])
-    for group in sorted(groups, key=lambda group: keys[group]["objective"] != "insertion"):
-        fingerprint, row_n = keys[group]["fingerprint"], scored_rows.counted_rows[group]
+    for group in sorted(groups, key=lambda group: group.objective != "insertion"):
+        row_n = scored_rows.counted_rows[group]
         if not len(row_n := row_n[np.isfinite(gain_N[row_n])]):
             continue
         target_n = target_N[row_n]
@@ -60,9 +60,9 @@ def list_interaction_shares(
             )
             records.append(
                 {
-                    "title": scored_rows.names[fingerprint].title,
-                    "fingerprint": fingerprint,
-                    "objective": keys[group]["objective"],
+                    "title": group.name.title,
+                    "fingerprint": group.fingerprint,
+                    "objective": group.objective,
                     "target": target,
                     "n": len(row_m),
                     "gain": float(gain_N[row_m].mean()),
@@ -83,7 +83,7 @@ def _measure_batch(
     parts_2n = np.full((2, len(row_n)), np.nan)
     for index, (group, n_steps, n_players, _, n_points) in enumerate(distinct):
         if None not in distinct[index] and n_points == 1 + n_steps + (n_steps < n_players):
-            objective = scored_rows.keys[group]["objective"]
+            objective = scored_rows.groups[group].objective
             parts_2n[:, shape_n == index] = _split_gains(table.filter(shape_n == index), objective)
     return row_n, parts_2n
 

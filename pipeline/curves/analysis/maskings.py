@@ -7,28 +7,20 @@ of an image is the mean of its insertion AUC and of 1 minus its deletion AUC.
 
 import math
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass
 
 import numpy as np
 
-from ...analysis.report.content import shorten_title
-from ...analysis.statistics.intervals import Estimate, estimate_mean, has_too_few_samples
+from ...analysis.statistics.intervals import Estimate, has_too_few_samples
+from ...analysis.statistics.ranking import Mark, Ranking
+from ...analysis.statistics.score_array import ScoreArray
 from ...attribution.methods.base import list_used_maskings
 from ...core.components import get_component_name
-from ...inference.game import OBJECTIVES
-from ...studies.base import AggregationOptions
-from .comparison_groups import (
-    ComparedMethod,
-    ComparisonGroup,
-    GroupLabels,
-    ScoredRows,
-    find_differing_labels,
-    format_labels,
-)
-from .control_tests import find_wins_over_controls
+from ...core.components.limits import OBJECTIVES
+from .columns import GridColumn, MethodId, has_strong_controls
 from .curve_sums import AUC_NAMES
-from .marks import Mark, decide_marks
-from .subject import Subject
+from .metric_grid import MetricGrid
+from .scored_rows import RowGroup, ScoredRows
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -36,7 +28,7 @@ class MethodUnderMaskings:
     """The quality of one method under each masking, and the best method's lead over it.
 
     Attributes:
-        title: The title of its rows, without the masking of their curves.
+        title: Its title in the main table.
         used_maskings: The maskings with which it found its orders.
         quality: Its mean quality by masking.
         unseen_quality: Its mean quality over the unseen maskings.
@@ -60,155 +52,121 @@ class MaskingComparison:
     """Methods that have both curves under the same maskings, of which at least one is unseen.
 
     Attributes:
-        group_label: The labels that distinguish this comparison from others, or an empty string.
-        fingerprints: The fingerprints of the compared rows.
+        grid: The main table, of which the `columns` of one metric are compared.
         methods: The methods, the best under the unseen maskings first.
         is_leader_weak: Whether the first method is not shown to beat the controls.
-        is_estimate: Whether `curve_points` has left out points of the curves.
     """
 
-    group_label: str
-    subject: Subject
-    fingerprints: Collection[str]
+    grid: MetricGrid
+    columns: Sequence[GridColumn]
     maskings: Sequence[str]
     unseen_maskings: Sequence[str]
     methods: Sequence[MethodUnderMaskings]
     is_leader_weak: bool
-    is_estimate: bool = False
 
-
-@dataclass
-class _MethodCurves:
-    """One method, with its quality on each image of the run by masking and objective."""
-
-    member: ComparedMethod
-    used_maskings: Sequence[str]
-    quality_I: dict[tuple[str, str], np.ndarray] = field(default_factory=dict)
-
-    def average(self, maskings: Sequence[str]) -> np.ndarray:
-        """Return the mean quality under some maskings, or NaN for an image that lacks any curve."""
-        is_complete_I = np.isfinite(list(self.quality_I.values())).all(0)
-        columns = [self.quality_I[name, goal] for name in maskings for goal in OBJECTIVES]
-        return np.where(is_complete_I, np.mean(columns, axis=0), np.nan)
+    @property
+    def fingerprints(self) -> set[str]:
+        """The fingerprints of the compared rows."""
+        return set().union(*(column.fingerprints for column in self.columns))
 
 
 def compare_under_maskings(
-    scored_rows: ScoredRows, groups: Sequence[ComparisonGroup], options: AggregationOptions
+    scored_rows: ScoredRows, grids: Sequence[MetricGrid], confidence: float
 ) -> list[MaskingComparison]:
-    """Compare the methods of each model and dataset whose AUCs exist under several maskings."""
-    if len({key["curve_masking"] for key in scored_rows.keys}) < 2:
-        return []
-    groups_by_setup: dict[GroupLabels, list[ComparisonGroup]] = {}
-    for group in groups:
-        if group.labels.measure in AUC_NAMES and scored_rows.quantity == "value":
-            setup = group.labels._replace(curve_masking=None, objective="")
-            groups_by_setup.setdefault(setup, []).append(group)
-    setups = [replace(own[0], labels=setup) for setup, own in groups_by_setup.items()]
-    comparisons = [
-        _compare_setup(scored_rows, own, format_labels(labels), options)
-        for own, labels in zip(groups_by_setup.values(), find_differing_labels(setups), strict=True)
-    ]
+    """Compare the methods of each table and metric whose AUCs exist under several maskings."""
+    comparisons = []
+    for grid in grids if scored_rows.quantity == "value" else ():
+        columns_by_metric: dict[str | None, list[GridColumn]] = {}
+        for column in grid.columns:
+            if column.labels.measure in AUC_NAMES:
+                columns_by_metric.setdefault(column.labels.judge, []).append(column)
+        for columns in columns_by_metric.values():
+            comparisons.append(_compare_metric(scored_rows, grid, columns, confidence))
     return [comparison for comparison in comparisons if comparison is not None]
 
 
-def _compare_setup(
-    scored_rows: ScoredRows,
-    groups: Sequence[ComparisonGroup],
-    group_label: str,
-    options: AggregationOptions,
+def _compare_metric(
+    scored_rows: ScoredRows, grid: MetricGrid, columns: Sequence[GridColumn], confidence: float
 ) -> MaskingComparison | None:
-    """Compare the methods of groups that differ only in their masking and their objective."""
-    maskings = sorted({str(group.labels.curve_masking) for group in groups})
-    methods = [
-        method
-        for method in _collect_curves(scored_rows, groups)
-        if len(method.quality_I) == len(maskings) * len(OBJECTIVES)
-        and np.isfinite(method.average(maskings)).any()
-    ]
-    unseen = [name for name in maskings if all(name not in x.used_maskings for x in methods)]
-    if len(maskings) < 2 or len(methods) < 2 or not unseen:
+    """Compare the methods of columns that differ only in their masking and their objective."""
+    maskings = sorted({str(column.labels.curve_masking) for column in columns})
+    if len(maskings) < 2 or len(columns) < len(maskings) * len(OBJECTIVES):
         return None
-    methods.sort(key=lambda method: -np.nanmean(method.average(unseen)))
-    cluster_I = np.zeros(scored_rows.stored_rows.image_N.max() + 1, int)
-    cluster_I[scored_rows.stored_rows.image_N] = scored_rows.cluster_N
+    qualities = _arrange_qualities(scored_rows, columns)
+    titles = {cell.method: method.title for method in grid.methods for cell in method.cells}
+    cells = {method: columns[0].cells[method] for method, _ in qualities.labels}
+    used = {method: _name_used_maskings(cell.groups[0]) for method, cell in cells.items()}
+    unseen = [name for name in maskings if all(name not in own for own in used.values())]
+    if len(cells) < 2 or not unseen:
+        return None
 
-    def arrange(names: Sequence[str]) -> ComparisonGroup:
-        """Return the comparison of the methods by their mean quality under some maskings."""
-        value_IM = np.stack([method.average(names) for method in methods], 1)
-        return replace(
-            groups[0],
-            members=[method.member for method in methods],
-            value_nM=value_IM,
-            mean_M=np.array([np.nanmean(value_I) for value_I in value_IM.T]),
-            cluster_n=cluster_I,
-            sign=1,
-            is_ranked=True,
-        )
+    def average(names: Collection[str]) -> ScoreArray[MethodId]:
+        own = qualities.select(label for label in qualities.labels if label[1] in names)
+        return own.average(lambda label: label[0])
 
-    confidence = options.confidence
+    overall, by_masking = average(unseen), {name: average([name]) for name in maskings}
+    best, *rivals = sorted(cells, key=lambda method: -overall.means[method])
     # The best method is chosen on the same images, so the intervals hold for all pairs together.
-    pair_confidence = 1 - (1 - confidence) / math.comb(len(methods), 2)
+    pair_confidence = 1 - (1 - confidence) / math.comb(len(cells), 2)
 
-    def estimate_lead(group: ComparisonGroup, index: int) -> Estimate:
-        return estimate_mean(*group.subtract(0, index), confidence=pair_confidence, within=(-1, 1))
+    def estimate_lead(scores: ScoreArray[MethodId], rival: MethodId) -> Estimate:
+        return scores.contrast(best, rival, confidence=pair_confidence, within=(-1, 1))
 
-    def is_behind(group: ComparisonGroup, index: int) -> bool:
-        """Check whether the first method's lead is significant."""
-        lead = estimate_lead(group, index)
+    def is_behind(scores: ScoreArray[MethodId], rival: MethodId) -> bool:
+        lead = estimate_lead(scores, rival)
         return lead.low > 0 and not has_too_few_samples(lead, confidence)
 
-    overall, by_masking = arrange(unseen), {name: arrange([name]) for name in maskings}
-    marks = decide_marks(overall, [x for x in range(1, len(methods)) if is_behind(overall, x)])
-    own = {name for group in groups for member in group.members for name in member.fingerprints}
+    controls = [method for method, cell in cells.items() if cell.is_control]
+    ranking = Ranking(scores=overall, sign=1, confidence=confidence, controls=controls)
+    marks = ranking.mark_unbeaten([rival for rival in rivals if is_behind(overall, rival)])
     return MaskingComparison(
-        group_label=group_label,
-        subject=Subject.from_rows(scored_rows, own, options.subset),
-        fingerprints=own,
+        grid=grid,
+        columns=columns,
         maskings=maskings,
         unseen_maskings=unseen,
         methods=[
             MethodUnderMaskings(
-                title=method.member.label,
-                used_maskings=method.used_maskings,
-                quality={name: float(group.mean_M[index]) for name, group in by_masking.items()},
-                unseen_quality=float(overall.mean_M[index]),
-                n=int(np.isfinite(overall.value_nM[:, index]).sum()),
-                mark=marks[index],
-                lead=estimate_lead(overall, index) if index else None,
-                behind_under=[name for name in maskings if is_behind(by_masking[name], index)],
+                title=titles[method],
+                used_maskings=used[method],
+                quality={name: scores.means[method] for name, scores in by_masking.items()},
+                unseen_quality=overall.means[method],
+                n=overall.counts[method],
+                mark=marks.get(method),
+                lead=None if method == best else estimate_lead(overall, method),
+                behind_under=[name for name in maskings if is_behind(by_masking[name], method)],
             )
-            for index, method in enumerate(methods)
+            for method in (best, *rivals)
         ],
-        is_leader_weak=overall.has_controls and not find_wins_over_controls(overall, confidence)[0],
-        is_estimate=any(
-            scored_rows.settings[name].is_estimate(group.labels.objective)
-            for group in groups
-            for member in group.members
-            for name in member.fingerprints
-        ),
+        is_leader_weak=has_strong_controls(cells.values())
+        and not ranking.wins_over_controls.get(best),
     )
 
 
-def _collect_curves(
-    scored_rows: ScoredRows, groups: Sequence[ComparisonGroup]
-) -> list[_MethodCurves]:
-    """Join each method's results under all maskings. Its label is its title without the masking."""
-    masking_by_fingerprint = {key["fingerprint"]: key["masking"] for key in scored_rows.keys}
-    methods: dict[str, _MethodCurves] = {}
-    for group in groups:
-        masking, objective = str(group.labels.curve_masking), group.labels.objective
-        setup = group.labels._replace(curve_masking=None, objective="")
-        for member, auc_n in zip(group.members, group.value_nM.T, strict=True):
-            title = member.name.title.replace(
-                f", {format_labels({'curve_masking': masking})}", "", 1
-            )
-            title = shorten_title(title, [x for x in (*setup, member.name.metric) if x])
-            used = list_used_maskings(
-                member.component, masking_by_fingerprint[member.fingerprints[0]]
-            )
-            used_names = list(dict.fromkeys(map(get_component_name, used)))
-            methods.setdefault(title, _MethodCurves(replace(member, label=title), used_names))
-            quality_I = np.full(scored_rows.stored_rows.image_N.max() + 1, np.nan)
-            quality_I[group.image_n] = auc_n if group.sign > 0 else 1 - auc_n
-            methods[title].quality_I[masking, objective] = quality_I
-    return list(methods.values())
+def _arrange_qualities(
+    scored_rows: ScoredRows, columns: Sequence[GridColumn]
+) -> ScoreArray[tuple[MethodId, str]]:
+    """Return the quality by method and masking, on the images with all of a method's curves."""
+    orders = set.intersection(*(column.order_fingerprints for column in columns))
+    order_ids = {group.order_id for group in columns[0].groups if group.order_fingerprint in orders}
+    places = {
+        group: (cell.method, column)
+        for column in columns
+        for cell in column.scored_cells
+        if cell.method <= order_ids and all(cell.method in x.ranking.scores for x in columns)
+        for group in cell.groups
+    }
+    aucs = scored_rows.arrange(places).average(places.__getitem__)
+    complete = aucs.average(lambda place: place[0], needs_all=True)
+    values = {
+        (method, column): np.where(
+            np.isnan(complete[method]), np.nan, auc_n if column.sign > 0 else 1 - auc_n
+        )
+        for (method, column), auc_n in zip(aucs.labels, aucs.value_Rn, strict=True)
+    }
+    qualities = ScoreArray.from_values(values, aucs.cluster_n).drop_empty_results()
+    return qualities.average(lambda place: (place[0], str(place[1].labels.curve_masking)))
+
+
+def _name_used_maskings(group: RowGroup) -> list[str]:
+    maskings = list_used_maskings(group.settings.method, group.key["masking"])
+    return list(dict.fromkeys(map(get_component_name, maskings)))

@@ -10,21 +10,20 @@ import logging
 import math
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple
 
 import numpy as np
 
-from ...analysis.statistics.intervals import Estimate, estimate_mean, has_too_few_samples
+from ...analysis.statistics.intervals import Estimate, has_too_few_samples
+from ...analysis.statistics.score_array import ScoreArray
 from ...analysis.statistics.trimmed_means import linearise_trimmed_mean
 from ...attribution.methods.random import Random
 from ...core.storage.parts import to_float_array
-from ...core.storage.provenance import StoredSettings
 from ...errors import UsageError
 from ...runtime.sweep.definition import get_group_name
 from ..class_orders import map_classes
 from .cells import Cell
-from .comparison_groups import ComparisonGroup
-from .sufficiency import has_player_steps, read_flips
+from .columns import GridColumn
+from .sufficiency import inserts_in_order
 
 MIN_COVERAGE = 0.95
 """A cell with a smaller share of the fullest cell's images would cost the others their images."""
@@ -69,24 +68,13 @@ class ModelComparison:
     differences: Sequence[ModelDifference]
 
 
-class _Mean(NamedTuple):
-    """A quantity that is a mean over the I images of a run, with NaN for gaps."""
-
-    value_I: np.ndarray
-    is_trimmed: bool = False
-
-    def compute_pseudo_values(self, is_used_I: np.ndarray) -> np.ndarray:
-        """Return values whose mean and error are those of the quantity on some images."""
-        value_n = self.value_I[is_used_I]
-        return linearise_trimmed_mean(value_n) if self.is_trimmed else value_n
-
-
-_Measurements = dict[tuple[str, str], _Mean]
-"""The quantities of one cell, by quantity and method."""
+_Measurements = dict[tuple[str, str], np.ndarray]
+"""The values of one cell on all images of the run, by quantity and method, with NaN for gaps."""
 
 
 def compare_models(
     cells: Sequence[Cell],
+    needed_N: np.ndarray,
     saved_N: np.ndarray,
     variance_shares: Mapping[str, np.ndarray],
     confidence: float,
@@ -96,18 +84,12 @@ def compare_models(
     for cell in cells:
         others = [item for item in cell.options.items() if get_group_name(item[0]) != "model"]
         if len(others) < len(cell.options) and np.isfinite(_read_column(cell, "prediction")).any():
-            labels = map(cell.scored_rows.keys[0].get, SETUP_LABELS)
+            labels = map(cell.groups[0].key.get, SETUP_LABELS)
             cells_by_setup.setdefault((frozenset(others), *labels), []).append(cell)
     setups = [setup for setup in cells_by_setup.values() if len(setup) > 1]
-    if not setups:
-        return []
-    needed_N = read_flips(cells[0].scored_rows.stored_rows).needed_N
-    needed_N[needed_N == 0] = np.nan  # No player explains what the blank image already gives.
+    needed_N = np.where(needed_N > 0, needed_N, np.nan)  # No player explains a blank image.
     measured = {
-        cell.name: _measure_leads(cell)
-        | _measure_needed(cell, needed_N)
-        | _measure_savings(cell, saved_N)
-        | _measure_means(cell, variance_shares)
+        cell.name: _measure_quantities(cell, needed_N, saved_N, variance_shares)
         for setup in setups
         for cell in setup
     }
@@ -129,28 +111,34 @@ def _compare_setup(
     cells = [cell for cell in all_cells if cell.name not in left_out]
     prediction_CI, target_CI = np.stack([_read_classes(cell, cells[0]) for cell in cells], 1)
     is_alike_I = ((prediction_CI == prediction_CI[0]) & (target_CI == target_CI[0])).all(0)
-    cluster_I = _spread_rows(cells[0], cells[0].scored_rows.cluster_N)
+    cluster_I = np.nan_to_num(_spread_rows(cells[0], cells[0].builder.rows.cluster_N)).astype(int)
     names = [cell.name for cell in cells]
     differences = []
-    for key in measured[names[0]]:
-        means = {name: measured[name][key] for name in names if key in measured[name]}
-        is_used_I = is_alike_I & np.isfinite([x.value_I for x in means.values()]).all(0)
-        if len(means) < 2 or not is_used_I.any():
-            continue
-        values = {name: mean.compute_pseudo_values(is_used_I) for name, mean in means.items()}
-        reference_n = values.pop(names[0])
-        estimates = {
-            name: _estimate_difference(value_n - reference_n, cluster_I[is_used_I], confidence)
-            for name, value_n in values.items()
+    for quantity, method in measured[names[0]]:
+        values = {
+            x: measured[x][quantity, method] for x in names if (quantity, method) in measured[x]
         }
-        quantity, method = key
+        scores = ScoreArray.from_values(values, cluster_I).keep_images(is_alike_I)
+        scores = scores.keep_common_images()
+        if len(values) < 2 or not len(scores.image_n):
+            continue
+        if quantity.endswith("_saving"):
+            scores = replace(
+                scores, value_Rn=np.stack([*map(linearise_trimmed_mean, scores.value_Rn)])
+            )
+        estimates = {
+            name: _hide_unsound_interval(
+                scores.contrast(name, names[0], confidence=confidence), confidence
+            )
+            for name in scores.labels[1:]
+        }
         differences.append(
             ModelDifference(
                 quantity=quantity,
                 method=method,
-                reference=float(reference_n.mean()),
+                reference=scores.means[names[0]],
                 differences=estimates,
-                n=len(reference_n),
+                n=len(scores.image_n),
             )
         )
     return ModelComparison(
@@ -163,91 +151,63 @@ def _compare_setup(
     )
 
 
-def _estimate_difference(
-    difference_n: np.ndarray, cluster_n: np.ndarray, confidence: float
-) -> Estimate:
-    """Estimate a mean difference. Too few images give it no interval."""
-    estimate = estimate_mean(difference_n, cluster_n, confidence=confidence)
-    if has_too_few_samples(estimate, confidence):
-        return replace(estimate, low=math.nan, high=math.nan)
-    return estimate
+def _hide_unsound_interval(estimate: Estimate, confidence: float) -> Estimate:
+    is_unsound = has_too_few_samples(estimate, confidence)
+    return replace(estimate, low=math.nan, high=math.nan) if is_unsound else estimate
 
 
-def _measure_leads(cell: Cell) -> _Measurements:
-    """Return each method's lead over a random order, as the mean over its objectives."""
+def _measure_quantities(
+    cell: Cell, needed_N: np.ndarray, saved_N: np.ndarray, variance_shares: Mapping[str, np.ndarray]
+) -> _Measurements:
+    """Return each method's lead over a random order, and the quantities that rows hold."""
     leads: dict[str, list[np.ndarray]] = {}
-    for group in cell.groups.values():
-        values = _spread_methods(cell, group)
-        controls = [
-            values.pop(member.label)
-            for member in group.members
-            if isinstance(member.component, Random)
+    measurements: _Measurements = {}
+    for objective in dict.fromkeys(group.objective for group in cell.groups):
+        groups = [group for group in cell.groups if group.objective == objective]
+        column = cell.builder.build_column(groups)
+        values = _spread_methods(cell, column, cell.builder.rows.value_N)
+        randoms = [
+            x for x in column.scored_cells if isinstance(x.groups[0].settings.method, Random)
         ]
-        for method, value_I in values.items() if controls else ():
-            leads.setdefault(method, []).append(group.sign * (value_I - np.mean(controls, 0)))
-    return {("lead", method): _Mean(np.mean(leads[method], 0)) for method in leads}
+        controls = [values.pop(control.label) for control in randoms]
+        for method, value_I in values.items() if controls and column.sign else ():
+            leads.setdefault(method, []).append(column.sign * (value_I - np.mean(controls, 0)))
+        quantities = {"needed": needed_N} if inserts_in_order(groups[0]) else {}
+        for quantity, value_N in (
+            quantities | {f"{objective}_saving": saved_N, **variance_shares}
+        ).items():
+            values = _spread_methods(cell, column, value_N)
+            measurements |= {(quantity, method): value_I for method, value_I in values.items()}
+    measurements |= {("lead", method): np.mean(own, 0) for method, own in leads.items()}
+    order = ["lead", "needed", "deletion_saving", "insertion_saving", *variance_shares]
+    return dict(sorted(measurements.items(), key=lambda entry: order.index(entry[0][0])))
 
 
-def _measure_needed(cell: Cell, needed_N: np.ndarray) -> _Measurements:
-    """Return the players that each method needs, if the curves insert one player per step."""
-    group = cell.arrange(needed_N).get("insertion")
-    if group is None or not has_player_steps(cell.scored_rows, group):
-        return {}
-    values = _spread_methods(cell, group)
-    return {("needed", method): _Mean(values[method]) for method in values}
-
-
-def _measure_savings(cell: Cell, saved_N: np.ndarray) -> _Measurements:
-    """Return the players that each search saves as a group, for each objective."""
-    return {
-        (f"{objective}_saving", method): _Mean(value_I, is_trimmed=True)
-        for objective, group in cell.arrange(saved_N).items()
-        for method, value_I in _spread_methods(cell, group).items()
-    }
-
-
-def _measure_means(cell: Cell, columns: Mapping[str, np.ndarray]) -> _Measurements:
-    """Return quantities that the rows of one objective hold, for each method that has them."""
-    return {
-        (quantity, method): _Mean(value_I)
-        for quantity, value_N in columns.items()
-        for group in cell.arrange(value_N).values()
-        for method, value_I in _spread_methods(cell, group).items()
-    }
-
-
-def _spread_methods(cell: Cell, group: ComparisonGroup) -> dict[str, np.ndarray]:
+def _spread_methods(cell: Cell, column: GridColumn, value_N: np.ndarray) -> dict[str, np.ndarray]:
     """Return the value on each image of the run, for each method that has any."""
-    return {
-        member.label: _spread(cell, group.image_n, value_n)
-        for member, value_n in zip(group.members, group.value_nM.T, strict=True)
-        if np.isfinite(value_n).any()
-    }
+    scores = cell.builder.arrange(column.scored_cells, value_N).drop_empty_results()
+    return {column.cells[x].label: _spread(cell, scores.image_n, scores[x]) for x in scores.labels}
 
 
 def _read_classes(cell: Cell, reference: Cell) -> np.ndarray:
     """Return a cell's predictions and targets (2, I), as the reference's model numbers them."""
-    mapping = map_classes(_get_settings(cell), _get_settings(reference), cell.scored_rows.plugins)
+    stored = cell.groups[0].settings.stored, reference.groups[0].settings.stored
+    mapping = map_classes(*stored, cell.builder.rows.plugins)
     columns = (_read_column(cell, column).tolist() for column in ("prediction", "target"))
     return np.array([[mapping.get(index, index) for index in column] for column in columns], float)
 
 
-def _get_settings(cell: Cell) -> StoredSettings:
-    return cell.scored_rows.settings[cell.scored_rows.keys[0]["fingerprint"]].stored
-
-
 def _read_column(cell: Cell, column: str) -> np.ndarray:
     """Return a column in which a cell's rows of one image agree, for each image of the run."""
-    return _spread_rows(cell, to_float_array(cell.scored_rows.stored_rows.rows[column]))
+    return _spread_rows(cell, to_float_array(cell.builder.rows.stored_rows.rows[column]))
 
 
 def _spread_rows(cell: Cell, value_N: np.ndarray) -> np.ndarray:
-    stored_rows = cell.scored_rows.stored_rows
-    is_own_N = (cell.scored_rows.group_N >= 0) & cell.scored_rows.counted_N
-    return _spread(cell, stored_rows.image_N[is_own_N], value_N[is_own_N])
+    row_n = cell.builder.rows.select_counted_rows(cell.groups)
+    return _spread(cell, cell.builder.rows.stored_rows.image_N[row_n], value_N[row_n])
 
 
 def _spread(cell: Cell, image_n: np.ndarray, value_n: np.ndarray) -> np.ndarray:
-    value_I = np.full(cell.scored_rows.stored_rows.image_N.max() + 1, np.nan)
+    value_I = np.full(cell.builder.rows.stored_rows.image_N.max() + 1, np.nan)
     value_I[image_n] = value_n
     return value_I

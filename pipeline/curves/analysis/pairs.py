@@ -18,7 +18,7 @@ from ...analysis.statistics.intervals import (
 )
 from ...attribution.methods.banzhaf_pairs import BanzhafPairs
 from ...attribution.methods.pairs.details import DISTANCE_BANDS, SHARES, PairDetails
-from .comparison_groups import ScoredRows
+from .scored_rows import RowGroup, ScoredRows
 
 READ_OBJECTIVE = "insertion"
 """The rows of both objectives hold the same pairs, so only one of them is read."""
@@ -58,7 +58,11 @@ class PairResults(NamedTuple):
 def summarize_pairs(scored_rows: ScoredRows, confidence: float) -> PairResults:
     """Summarise each set of pairs once, however many metrics and maskings scored its orders."""
     stored_rows = scored_rows.stored_rows
-    is_read_N = scored_rows.counted_N & scored_rows.mark_groups(_find_pair_groups(scored_rows))
+    is_read_N = scored_rows.mark_counted_rows(
+        group
+        for group in scored_rows.groups
+        if group.objective == READ_OBJECTIVE and isinstance(group.settings.method, BanzhafPairs)
+    )
     if not is_read_N.any():
         return PairResults([], {})
     names = ("n_confirmed", *SHARES, *DISTANCE_BANDS)
@@ -72,29 +76,20 @@ def summarize_pairs(scored_rows: ScoredRows, confidence: float) -> PairResults:
                 columns["n_confirmed"][index] = len(details.confirmed_pairs)
                 for name, value in {**details.shares, **details.mean_squares}.items():
                     columns[name][index] = value
-    groups = sorted(_choose_group(scored_rows, rows) for rows in rows_by_order.values())
+    groups = [_choose_group(scored_rows, rows) for rows in rows_by_order.values()]
+    groups.sort(key=lambda group: group.index)
     summaries = [_summarize_group(scored_rows, group, columns, confidence) for group in groups]
     return PairResults(summaries, {name: columns[name] for name in SHARES})
 
 
-def _find_pair_groups(scored_rows: ScoredRows) -> list[int]:
-    return [
-        group
-        for group, key in enumerate(scored_rows.keys)
-        if key["objective"] == READ_OBJECTIVE
-        and isinstance(scored_rows.settings[key["fingerprint"]].method, BanzhafPairs)
-    ]
-
-
-def _choose_group(scored_rows: ScoredRows, rows: list[int]) -> int:
+def _choose_group(scored_rows: ScoredRows, rows: list[int]) -> RowGroup:
     """Return the group that has the most of these rows, preferably under its own masking."""
-    counts = np.bincount(scored_rows.group_N[rows])
-    has_own_masking = [key["masking"] == key["curve_masking"] for key in scored_rows.keys]
-    return max(range(len(counts)), key=lambda group: (counts[group], has_own_masking[group]))
+    counts = np.bincount(scored_rows.group_N[rows], minlength=len(scored_rows.groups))
+    return max(scored_rows.groups, key=lambda group: (counts[group.index], group.has_own_masking))
 
 
 def _summarize_group(
-    scored_rows: ScoredRows, group: int, columns: Mapping[str, np.ndarray], confidence: float
+    scored_rows: ScoredRows, group: RowGroup, columns: Mapping[str, np.ndarray], confidence: float
 ) -> PairSummary:
     stored_rows = scored_rows.stored_rows
     row_n = scored_rows.counted_rows[group]
@@ -111,10 +106,9 @@ def _summarize_group(
     confirmed_n = columns["n_confirmed"][row_n]
     n_confirmed = int(np.count_nonzero(confirmed_n))
     example_rows = row_n[np.argsort(-confirmed_n, kind="stable")[:N_EXAMPLES]]
-    fingerprint = scored_rows.keys[group]["fingerprint"]
     return PairSummary(
-        name=scored_rows.names[fingerprint],
-        fingerprint=fingerprint,
+        name=group.name,
+        fingerprint=group.fingerprint,
         n=len(row_n),
         n_confirmed=n_confirmed,
         n_constant=int(np.isnan(columns["singles_share"][row_n]).sum()),

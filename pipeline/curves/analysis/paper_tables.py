@@ -31,9 +31,9 @@ from ...core.storage.provenance import StoredSettings
 from ...errors import UsageError
 from ...inference.game import OBJECTIVES
 from ...studies.base.titles import append_differences
-from .comparison_groups import GroupLabels
 from .curve_readout import AREA_BUDGETS_PERCENT
 from .magnitudes import build_magnitudes_note
+from .scored_rows import GroupLabels
 from .summaries import GroupSummary, Summary
 
 PUBLISHED_VALUE_COUNTS = {"insertion": 1, "deletion": 1, "highest": len(AREA_BUDGETS_PERCENT)}
@@ -141,15 +141,15 @@ def build_published_columns(entry: PublishedEntry, objective: str) -> Record:
 
 
 def build_paper_tables(
-    groups: Mapping[tuple[str, str], GroupSummary],
+    summaries: Sequence[GroupSummary],
     commands: Sequence[StoredSettings],
     styles: MethodStyles,
 ) -> list[Table]:
     """Fill the tables that the stored settings of a run describe.
 
-    `groups` is indexed by fingerprint and objective. There is one table per title, unless it has no
-    row for the run's methods.
+    There is one table per title, unless it has no row for the run's methods.
     """
+    groups = {(x.group.fingerprint, x.group.objective): x for x in summaries}
     datasets = {str(stored.dataset.get("name")) for stored in commands if stored.table}
     builders: dict[str, _TableBuilder] = {}
     for stored in commands:
@@ -211,7 +211,7 @@ class _TableBuilder:
                 group = self.groups.get((stored.fingerprints.get(method, ""), column["objective"]))
                 if group and (cell := _read_result(column["read"], group)):
                     # A paper may compare methods that divide the image differently.
-                    labels = GroupLabels.from_row(group.summary)._replace(players=None)
+                    labels = group.group.labels._replace(players=None)
                     by_labels.setdefault(labels, {})[row_id] = cell
                     self.sources.append((heading, group.summary))
 

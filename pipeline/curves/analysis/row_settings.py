@@ -97,7 +97,7 @@ class StoredMetric:
     @property
     def function_measure(self) -> str | None:
         """The measure of a user's function, which changes with the function's name."""
-        return next(iter(self.directions or ()), None) if self.has_class(FunctionMetric) else None
+        return self.measure if self.has_class(FunctionMetric) else None
 
 
 @dataclass(frozen=True, kw_only=True)

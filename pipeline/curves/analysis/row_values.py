@@ -4,7 +4,7 @@ import json
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from itertools import compress
 from typing import NamedTuple
 
@@ -16,42 +16,29 @@ from ...analysis.statistics.attributes import read_attribute, select_subset
 from ...analysis.statistics.groups import IMAGE_COLUMNS, LABEL_COLUMNS, find_groups
 from ...analysis.statistics.pooled_ratios import pool_values
 from ...analysis.statistics.stored_rows import StoredRows
+from ...attribution.methods.base import uses_masking
 from ...attribution.methods.heatmaps import EMPTY_HEATMAP
+from ...attribution.metrics.direction import get_direction_sign
+from ...core.components.limits import OBJECTIVES
 from ...core.storage import RunDir
 from ...core.storage.parts import find_distinct_rows, to_float_array
 from ...core.system.failures import format_failure_summary
 from ...core.system.name_hashes import hash_names
 from ...studies.base import AggregationOptions
+from ...studies.base.differences import INCIDENTAL_FIELDS, compute_identity
 from ...studies.base.titles import GroupKey, build_group_names
 from ..rows import hide_sampled_curves
 from .annotations import Annotations
 from .common_images import mark_counted_rows
-from .comparison_groups import GroupLabels, ScoredRows
 from .curve_sums import DEFAULT_MEASURE, RESULT_COLUMNS
-from .optimised_columns import find_mixed_groups, find_unranked_groups, is_optimised
 from .questions import add_question_labels
 from .row_settings import RowSettings, StoredMetric, mark_whole_curves, read_row_settings
+from .scored_rows import GroupLabels, RowGroup, ScoredRows
 from .scores import Scores
 from .seed_pools import find_seed_pools
 
 VALUE_COLUMNS = (*RESULT_COLUMNS, "evaluations")
 _EMPTY_DETAILS = pa.scalar(json.dumps(EMPTY_HEATMAP))
-
-
-@dataclass
-class GroupFacts:
-    """What the rows of one fingerprint and objective record besides their values.
-
-    Attributes:
-        has_curve: Whether the value depends on the objective.
-        is_optimised: Whether the method has searched on this curve, under the same masking.
-    """
-
-    order_fingerprint: str | None
-    n_empty: int
-    has_curve: bool
-    is_optimised: bool
-    errors: Counter[str] = field(default_factory=Counter)
 
 
 class Failures(NamedTuple):
@@ -67,12 +54,10 @@ class RowValues(NamedTuple):
     Attributes:
         scored_rows: Their values are NaN if the quantity has to be read off the curves.
         columns: Each of `VALUE_COLUMNS` for each row, or NaN.
-        facts: The facts of each of `scored_rows.keys`.
     """
 
     scored_rows: ScoredRows
     columns: dict[str, np.ndarray]
-    facts: list[GroupFacts]
     failures: Failures
     scores: Scores
 
@@ -119,39 +104,45 @@ def read_row_values(run: RunDir, options: AggregationOptions) -> RowValues:
     columns["value"] = pool_values(value_N, counts, np.where(counted_N, group_N, -1))
 
     n_empty = count_by_group(counted_N & np.asarray(values["is_empty"].fill_null(False)))
-    are_optimised = [
-        has_curve and is_optimised(key, measure, settings[key["fingerprint"]])
-        for key, measure, has_curve in zip(keys, measures, have_curves, strict=True)
-    ]
-    facts = list(
-        map(GroupFacts, order_fingerprints, n_empty, have_curves, are_optimised, strict=True)
-    )
+    errors_by_group = [Counter[str]() for _ in keys]
     own_errors = compress(errors, in_subset_N[failed_rows])
     for group, error in zip(group_N[~stored_rows.ok_N].tolist(), own_errors, strict=True):
-        facts[group].errors[error or ""] += 1
+        errors_by_group[group][error or ""] += 1
 
     is_sampled = {
         (key["fingerprint"], key["objective"]): bool(count)
         for key, count in zip(keys, count_by_group(np.asarray(values["is_sampled"])), strict=True)
     }
-    orders = [x or key["fingerprint"] for x, key in zip(order_fingerprints, keys, strict=True)]
+    settings = mark_whole_curves(settings, is_sampled)
+    order_ids = _identify_orders(keys, order_fingerprints, settings)
     names = build_group_names(keys, run.read_stored_settings())
+    pools = {x: pool for pool in find_seed_pools(keys, names, settings) for x in pool.fingerprints}
+    groups = [
+        RowGroup(
+            index=index,
+            key=key,
+            name=names[key["fingerprint"]],
+            measure=measures[index],
+            settings=settings[key["fingerprint"]],
+            order_fingerprint=order_fingerprints[index],
+            order_id=order_ids[index],
+            pool=pools.get(key["fingerprint"]),
+            has_curve=have_curves[index],
+            n_empty=n_empty[index],
+            errors=errors_by_group[index],
+        )
+        for index, key in enumerate(keys)
+    ]
     cluster_N, unit_C = _assign_clusters(stored_rows, annotations, options)
     scored_rows = ScoredRows(
         stored_rows=stored_rows,
-        keys=keys,
-        names=names,
-        measures=measures,
+        groups=groups,
         group_N=group_N,
         counted_N=counted_N,
         value_N=np.where(counted_N, columns.get(options.quantity, math.nan), math.nan),
         cluster_N=cluster_N,
         unit_C=unit_C,
-        pools=find_seed_pools(keys, names, settings),
         quantity=options.quantity,
-        settings=mark_whole_curves(settings, is_sampled),
-        unranked=find_unranked_groups(keys, orders, are_optimised)
-        | find_mixed_groups(keys, settings),
         plugins=options.plugins,
     )
     scores = Scores(
@@ -161,7 +152,7 @@ def read_row_values(run: RunDir, options: AggregationOptions) -> RowValues:
         cells=options.cells,
         annotations=annotations,
     )
-    return RowValues(scored_rows, columns, facts, failures, scores)
+    return RowValues(scored_rows, columns, failures, scores)
 
 
 def _reduce_values(rows: pa.Table) -> pa.Table:
@@ -173,13 +164,13 @@ def _reduce_values(rows: pa.Table) -> pa.Table:
     return rows.drop_columns(["stride", "details"])
 
 
-def _group_and_sort(stored_rows: StoredRows) -> tuple[list[GroupKey], list[str | None], np.ndarray]:
+def _group_and_sort(stored_rows: StoredRows) -> tuple[list[GroupKey], list[str], np.ndarray]:
     """Return the groups' keys, sorted by labels, their order fingerprints, and each row's group."""
     first_rows, group_N = find_groups(stored_rows.rows, "objective")
     columns = [*LABEL_COLUMNS, "objective", "fingerprint", "order_fingerprint"]
     keys = stored_rows.read_columns(columns, first_rows).to_pylist()
     order = sorted(range(len(keys)), key=lambda index: tuple(map(str, keys[index].values())))
-    order_fingerprints = [keys[index].pop("order_fingerprint") for index in order]
+    order_fingerprints = [keys[i].pop("order_fingerprint") or keys[i]["fingerprint"] for i in order]
     return [keys[index] for index in order], order_fingerprints, np.argsort(order)[group_N]
 
 
@@ -193,10 +184,33 @@ def _read_settings(
     return add_question_labels(keys, settings), settings
 
 
+def _identify_orders(
+    keys: Sequence[GroupKey],
+    order_fingerprints: Sequence[str],
+    settings: Mapping[str, RowSettings],
+) -> list[str]:
+    """Return an ID for the orders of each group.
+
+    A fingerprint covers the run's masking even for a method that never hides a player. Such a
+    method has the same orders under every masking, and therefore keeps its first ID.
+    """
+    order_ids: list[str] = []
+    firsts: dict[str, tuple[str, str]] = {}
+    for key, order_id in zip(keys, order_fingerprints, strict=True):
+        own = settings[key["fingerprint"]]
+        if not uses_masking(own.method):
+            may_differ = (*INCIDENTAL_FIELDS, "method.masking", "metric")
+            identity = compute_identity(own.description, may_differ)
+            first_masking, first_id = firsts.setdefault(identity, (key["masking"], order_id))
+            order_id = order_id if key["masking"] == first_masking else first_id
+        order_ids.append(order_id)
+    return order_ids
+
+
 def _has_curve(metric: StoredMetric, measure: str, *, lacks_auc: bool) -> bool:
     # A plugin need not declare `has_curve`, and its rows may not record it.
-    has_one_direction = measure in (metric.directions or {})
-    return metric.has_curve and not (lacks_auc and has_one_direction and not metric.own_class)
+    signs = {get_direction_sign(measure, objective, metric.directions) for objective in OBJECTIVES}
+    return metric.has_curve and not (lacks_auc and len(signs) == 1 and not metric.own_class)
 
 
 def _find_measures(

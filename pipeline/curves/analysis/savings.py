@@ -12,16 +12,16 @@ from typing import NamedTuple
 
 import numpy as np
 
-from ...analysis.report import GroupName
 from ...analysis.statistics.groups import split_by_group
 from ...analysis.statistics.trimmed_means import compute_trimmed_mean, estimate_trimmed_mean
 from ...attribution.methods.base import MethodTraits
 from ...core.storage.parts import to_float_array
 from ..rows import NEEDED_COLUMNS
-from .comparison_groups import SETUP_LABELS, ScoredRows
 from .differences import Difference, GroupEstimate, judge_groups
 from .image_groups import ImageGroups, divide_images
+from .scored_rows import SETUP_LABELS, RowGroup, ScoredRows
 from .scores import Scores
+from .sufficiency import compute_median_steps
 
 DEFAULT_BY = "confidence"
 N_EXAMPLES = 4
@@ -51,7 +51,8 @@ class Saving(NamedTuple):
 
     Attributes:
         difference: Their trimmed mean, which is NaN without images.
-        as_group: The median number of players that the search's order needs.
+        as_group: The median number of players that the search's order needs. Unlike the saving, it
+            includes the images that their first player decides.
         one_by_one: The same for the ranking by own values.
         n_fewer: The images on which the search needs fewer players. `n_more` is the opposite.
     """
@@ -70,30 +71,22 @@ class SavingSummary:
     """The savings of one search for one objective.
 
     Attributes:
-        players_noun: The word for the players: `patches` or `regions`.
         n_players: The median number of players of an image.
         by: The column that divides the images into `groups`.
-        needed_2n: For the counted images, the players needed as a group and one by one.
-        n_players_n: The number of all players of these images.
-        examples: The same two numbers for the most typical images, by (dataset, shard, key).
+        saved_n: The saving of each counted image.
+        fraction_2k: The fraction of their players that the images of the medians need, as a group
+            and one by one.
+        examples: The two numbers of players for the most typical images, by (dataset, shard, key).
     """
 
-    name: GroupName
-    fingerprint: str
-    objective: str
-    players_noun: str
+    group: RowGroup
     n_players: int
     overall: Saving
     by: str
     groups: Sequence[Saving]
-    needed_2n: np.ndarray
-    n_players_n: np.ndarray
+    saved_n: np.ndarray
+    fraction_2k: np.ndarray
     examples: Mapping[tuple[str, ...], Sequence[int]]
-
-    @property
-    def saved_n(self) -> np.ndarray:
-        """The saving of each counted image."""
-        return self.needed_2n[1] - self.needed_2n[0]
 
     @property
     def rests_on_few_images(self) -> bool:
@@ -106,9 +99,8 @@ class SavingSummary:
 
     def compute_flipped_shares(self, fraction_G: np.ndarray) -> np.ndarray:
         """Return the share of the images (2, G) that need at most a fraction of their players."""
-        sorted_2n = np.sort(self.needed_2n / self.n_players_n)
-        counts_2G = [np.searchsorted(x_n, fraction_G + 1e-9) for x_n in sorted_2n]
-        return np.divide(counts_2G, len(self.saved_n))
+        counts_2G = [np.searchsorted(x_k, fraction_G + 1e-9) for x_k in np.sort(self.fraction_2k)]
+        return np.divide(counts_2G, self.fraction_2k.shape[1])
 
 
 class SavingResults(NamedTuple):
@@ -138,11 +130,20 @@ def summarize_savings(
         rows.summarize(group, by or DEFAULT_BY, [next(savings) for _ in own], confidence)
         for group, own in zip(groups, parts, strict=True)
     ]
-    return SavingResults(sorted(summaries, key=lambda x: x.objective != "insertion"), rows.saved_N)
+    return SavingResults(
+        sorted(summaries, key=lambda x: x.group.objective != "insertion"), rows.saved_N
+    )
 
 
 _Part = tuple[str, np.ndarray]
 """The name and the rows of some images."""
+
+
+def _may_be_search(group: RowGroup) -> bool:
+    """Check for a search of the rows' own model, or for a method that cannot be built here."""
+    method = group.settings.method
+    is_search = method is None or MethodTraits(method).has_interactions
+    return is_search and not group.key.get("order_model")
 
 
 class _NeededRows:
@@ -153,16 +154,11 @@ class _NeededRows:
         stored_rows = scored_rows.stored_rows
         self.needed_2N = np.full((2, len(stored_rows)), np.nan)
         self.n_players_N = np.full(len(stored_rows), np.nan)
-        self.searches = [i for i in range(len(scored_rows.keys)) if self._may_be_search(i)]
-        is_read_N = scored_rows.counted_N & scored_rows.mark_groups(self.searches)
-        self.order_by_group: dict[int, str | None] = {}
-        columns = (*NEEDED_COLUMNS, "n_players", "order_fingerprint")
-        for row_n, table in stored_rows.read_batches(columns, is_read_N):
+        self.searches = list(filter(_may_be_search, scored_rows.groups))
+        is_read_N = scored_rows.mark_counted_rows(self.searches)
+        for row_n, table in stored_rows.read_batches((*NEEDED_COLUMNS, "n_players"), is_read_N):
             self.needed_2N[:, row_n] = [to_float_array(table[name]) for name in NEEDED_COLUMNS]
             self.n_players_N[row_n] = to_float_array(table["n_players"])
-            groups, firsts = np.unique(scored_rows.group_N[row_n], return_index=True)
-            orders = table["order_fingerprint"].take(firsts).to_pylist()
-            self.order_by_group.update(zip(groups.tolist(), orders, strict=True))
         self.saved_N = np.where(
             self.needed_2N.max(0) > 1, np.diff(self.needed_2N, axis=0)[0], np.nan
         )
@@ -170,31 +166,26 @@ class _NeededRows:
             to_float_array(stored_rows.rows[name]) for name in ("prediction", "target")
         )
 
-    def _may_be_search(self, group: int) -> bool:
-        """Check for a search of the rows' own model, or for a method that cannot be built here."""
-        key = self.scored_rows.keys[group]
-        method = self.scored_rows.settings[key["fingerprint"]].method
-        return not key.get("order_model") and (
-            method is None or MethodTraits(method).has_interactions
-        )
-
-    def choose_groups(self, scores: Scores) -> list[int]:
+    def choose_groups(self, scores: Scores) -> list[RowGroup]:
         """Return the group with the most measured rows, for each order and objective."""
         candidates: dict[tuple[str | None, ...], list[tuple[int, bool, int]]] = {}
-        for group, order in self.order_by_group.items():
-            key, row_n = self.scored_rows.keys[group], self.scored_rows.counted_rows[group]
+        for group in self.searches:
+            row_n = self.scored_rows.counted_rows[group]
             n_measured = int(np.isfinite(self.needed_2N[0, row_n]).sum())
-            is_search = self.scored_rows.settings[key["fingerprint"]].method is not None
             # A scalar output has no confidence, and no decision that its rows could lack.
             if n_measured or (
-                is_search and scores.row_columns["confidence"].take(row_n).null_count < len(row_n)
+                group.settings.method is not None
+                and scores.row_columns["confidence"].take(row_n).null_count < len(row_n)
             ):
-                identity = order or key["method"], *map(key.get, ("objective", *SETUP_LABELS))
-                has_other_masking = key["masking"] != key["curve_masking"]
-                candidates.setdefault(identity, []).append((-n_measured, has_other_masking, group))
-        return sorted(min(own)[-1] for own in candidates.values())
+                # The rows of early releases do not record which metrics share their orders.
+                is_early = group.order_fingerprint == group.fingerprint
+                order = group.name.method if is_early else group.order_fingerprint
+                identity = order, *map(group.key.get, ("objective", *SETUP_LABELS))
+                rating = -n_measured, not group.has_own_masking, group.index
+                candidates.setdefault(identity, []).append(rating)
+        return [self.scored_rows.groups[x] for x in sorted(min(y)[-1] for y in candidates.values())]
 
-    def divide(self, group: int, image_groups: ImageGroups | None) -> list[_Part]:
+    def divide(self, group: RowGroup, image_groups: ImageGroups | None) -> list[_Part]:
         """Divide a group's rows by their images. Rows that all lack the columns are not divided."""
         row_n = self.scored_rows.counted_rows[group]
         if image_groups is None or np.isnan(self.needed_2N[0, row_n]).all():
@@ -219,13 +210,11 @@ class _NeededRows:
         differences = judge_groups(estimates, confidence)
         savings = []
         for (name, row_n), (_, row_m) in zip(parts, counted, strict=True):
-            difference, medians = Difference(name, 0, math.nan), [math.nan] * 2
-            if len(row_m):
-                difference, medians = next(differences), np.median(self.needed_2N[:, row_m], 1)
+            difference = next(differences) if len(row_m) else Difference(name, 0, math.nan)
             n_fewer, n_same, n_more = (
                 int((np.sign(self.saved_N[row_m]) == sign).sum()) for sign in (1, 0, -1)
             )
-            as_group, one_by_one = map(float, medians)
+            as_group, one_by_one = map(compute_median_steps, self.needed_2N[:, row_n])
             uncounted = self._count_others(row_n)
             savings.append(
                 Saving(difference, as_group, one_by_one, n_fewer, n_same, n_more, uncounted)
@@ -239,28 +228,25 @@ class _NeededRows:
         return Uncounted(*(int(marks.sum()) for marks in (*reasons, np.isnan(most_n))))
 
     def summarize(
-        self, group: int, by: str, groups: Sequence[Saving], confidence: float
+        self, group: RowGroup, by: str, groups: Sequence[Saving], confidence: float
     ) -> SavingSummary:
         """Measure all images of one group of rows, and find the most typical ones."""
-        key, row_n = self.scored_rows.keys[group], self.scored_rows.counted_rows[group]
+        row_n = self.scored_rows.counted_rows[group]
         (overall,) = self.measure([("", row_n)], confidence)
         row_m = row_n[np.isfinite(self.saved_N[row_n])]
         distance_m = np.abs(self.needed_2N[:, row_m].T - [overall.as_group, overall.one_by_one])
         typical = row_m[distance_m.sum(1).argsort(kind="stable")[:N_EXAMPLES]]
         stored_rows = self.scored_rows.stored_rows
         images = stored_rows.get_image_names(stored_rows.image_N[typical])
-        is_grid = str(key["players"]).startswith(("grid", "patch"))
+        row_k = row_n[self.needed_2N[0, row_n] > 0]
         return SavingSummary(
-            name=self.scored_rows.names[key["fingerprint"]],
-            fingerprint=key["fingerprint"],
-            objective=key["objective"],
-            players_noun="patches" if is_grid else "regions",
+            group=group,
             n_players=int(np.median(np.nan_to_num(self.n_players_N[row_n]))),
             overall=overall,
             by=by,
             groups=groups,
-            needed_2n=self.needed_2N[:, row_m].astype(int),
-            n_players_n=self.n_players_N[row_m],
+            saved_n=self.saved_N[row_m].astype(int),
+            fraction_2k=self.needed_2N[:, row_k] / self.n_players_N[row_k],
             examples=dict(
                 zip(images, self.needed_2N[:, typical].T.astype(int).tolist(), strict=True)
             ),

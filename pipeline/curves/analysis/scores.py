@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 from ...analysis.report.content import shorten_title
 from ...analysis.report.image_reader import load_class_names
 from ...analysis.statistics.groups import IMAGE_COLUMNS, split_by_group
-from ...attribution.metrics.direction import get_direction_sign
+from ...attribution.metrics.direction import MORE_IS_BETTER
 from ...core.cell_record import CellRecord
 from ...core.storage import RunView
 from ...core.storage.parts import find_distinct_rows, to_float_array
@@ -23,11 +23,12 @@ from ...core.storage.provenance import StoredSettings
 from ...data.listings import IMAGE_OPTIONS
 from ...data.stored_images import ImageId, ImageRecord
 from .annotations import Annotations
-from .comparison_groups import ScoredRows
+from .scored_rows import ScoredRows
 
 ROWS_PER_BATCH = 1 << 17
 LEADING_COLUMNS = ("key", "method", "metric", "objective", "value")
 SETTING_COLUMNS = ("model", "players", "masking", "curve_masking")
+MODEL_LABELS = ("dataset", "model", "weights", "question")
 _NUMBER = re.compile(r"-?(0|[1-9]\d{0,14})(\.\d+)?([eE][-+]?\d+)?")
 
 
@@ -97,21 +98,17 @@ class Scores:
         """Return the columns that are equal in all rows of one fingerprint and objective."""
         scored_rows = self.scored_rows
         records = []
-        for key, measure in zip(scored_rows.keys, scored_rows.measures, strict=True):
-            name, own = (
-                scored_rows.names[key["fingerprint"]],
-                scored_rows.settings[key["fingerprint"]],
-            )
+        for group in scored_rows.groups:
+            key, name, own = group.key, group.name, group.settings
             shown = [key[column] for column in ("dataset", *SETTING_COLUMNS)]
             shown.append(own.metric.name or name.metric)
             variant = shorten_title(name.title, list(map(str, shown))).removeprefix(name.method)
-            sign = get_direction_sign(measure, key["objective"], own.metric.directions)
             records.append(
                 {
                     "method": name.method,
-                    "metric": own.metric.name or own.metric.label or measure,
+                    "metric": own.metric.name or own.metric.label or group.measure,
                     "objective": key["objective"],
-                    "more_is_better": sign > 0,
+                    "more_is_better": MORE_IS_BETTER[group.get_sign()],
                     "is_estimate": own.is_estimate(key["objective"]),
                     **{column: key[column] for column in SETTING_COLUMNS},
                     "model": name.model,
@@ -121,6 +118,7 @@ class Scores:
                 }
             )
         columns = {name: pa.array([record[name] for record in records]) for name in records[0]}
+        columns["more_is_better"] = columns["more_is_better"].cast(pa.bool_())
         for option in dict.fromkeys(option for cell in self.cells for option in cell.options):
             values = [self._find_swept_value(x["fingerprint"], option) for x in records]
             columns[f"sweep.{option}"] = _build_typed_column(values)
@@ -181,10 +179,8 @@ class Scores:
         """For each group of rows, the first group with the same data, model and question."""
         first_groups: dict[tuple[str | None, ...], int] = {}
         return [
-            first_groups.setdefault(
-                tuple(map(key.get, ("dataset", "model", "weights", "question"))), i
-            )
-            for i, key in enumerate(self.scored_rows.keys)
+            first_groups.setdefault(tuple(map(group.key.get, MODEL_LABELS)), group.index)
+            for group in self.scored_rows.groups
         ]
 
     def _number_models(self) -> np.ndarray:
@@ -195,7 +191,7 @@ class Scores:
         """The distinct names of the classes, for each entry of `_models`."""
         scored_rows, names_by_model = self.scored_rows, {}
         for model in set(self._models):
-            stored = scored_rows.settings[scored_rows.keys[model]["fingerprint"]].stored
+            stored = scored_rows.groups[model].settings.stored
             names = load_class_names(scored_rows.stored_rows.run, stored, scored_rows.plugins)
             counts = Counter(names)  # ImageNet has two classes called "crane".
             names_by_model[model] = [
@@ -212,17 +208,16 @@ class Scores:
         image_N, group_N = stored_rows.image_N, self.scored_rows.group_N
         confidence_by_model = {x: np.full(image_N[-1] + 1, np.nan) for x in set(self._models)}
         rows_by_group = split_by_group(group_N, len(self._models))
-        for key, model, row_n in zip(
-            self.scored_rows.keys, self._models, rows_by_group, strict=True
+        for group, model, row_n in zip(
+            self.scored_rows.groups, self._models, rows_by_group, strict=True
         ):
             confidence_I = confidence_by_model[model]
             row_n = row_n[np.isnan(confidence_I[image_N[row_n]]) & stored_rows.ok_N[row_n]]
             confidence_I[image_N[row_n]] = self.confidence_N[row_n]
             row_n = row_n[np.isnan(self.confidence_N[row_n])]
-            own = self.scored_rows.settings[key["fingerprint"]]
-            if own.metric.has_curve and own.metric.own_class:
+            if group.settings.metric.has_curve and group.settings.metric.own_class:
                 curves = stored_rows.read_columns(["probability"], row_n)["probability"]
-                confidence_I[image_N[row_n]] = _read_whole_image_points(curves, key["objective"])
+                confidence_I[image_N[row_n]] = _read_whole_image_points(curves, group.objective)
         confidence_N = np.empty(len(image_N))
         for model, row_n in zip(self._models, rows_by_group, strict=True):
             confidence_N[row_n] = confidence_by_model[model][image_N[row_n]]

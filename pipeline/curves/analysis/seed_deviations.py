@@ -6,15 +6,18 @@ standard deviation of one mean for each seed.
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Any
 
 import numpy as np
 
+from ...analysis.statistics.score_array import ScoreArray
 from ...core.storage import RunView
 from ...core.storage.selections import Selection
 from ...runtime.sweep.definition import get_group_name
 from .cell_index import CellIndex, CellOptions
-from .comparison_groups import ScoredRows
-from .metric_grid import GridCell, MetricGrid
+from .columns import GridCell
+from .metric_grid import MetricGrid
+from .scored_rows import ScoredRows
 
 METHOD_SEED = "method"
 DATASET_SEED = "dataset.seed"
@@ -62,14 +65,13 @@ def measure_seed_deviations(
 ) -> list[SeedDeviation]:
     """Measure the deviation for each method and metric that has values under several seeds."""
     entries = list(_iter_entries(grids))
-    reader = ValueReader(scored_rows)
     deviations = [
-        _average_common_images(place, reader.read_seeds(cell))
+        _average_common_images(place, scored_rows.arrange(cell.groups))
         for place, cell in entries
         if len(cell.fingerprints) > 1
     ]
-    deviations += _vary_samples(reader, entries)
-    deviations += _vary_other_seeds(reader, entries, grids, index)
+    deviations += _vary_samples(scored_rows, entries)
+    deviations += _vary_other_seeds(scored_rows, entries, grids, index)
     return [deviation for deviation in deviations if len(deviation.means) > 1]
 
 
@@ -90,47 +92,22 @@ def _iter_entries(grids: Sequence[MetricGrid]) -> Iterator[_Entry]:
                     yield place, cell
 
 
-class ValueReader:
-    """Reads the values of a grid's cell on the I images of the run, with NaN for gaps."""
-
-    def __init__(self, scored_rows: ScoredRows):
-        self.stored_rows = scored_rows.stored_rows
-        self._rows = scored_rows
-        self._groups = {
-            (key["fingerprint"], key["objective"]): i for i, key in enumerate(scored_rows.keys)
-        }
-
-    def read_seeds(self, cell: GridCell) -> np.ndarray:
-        """Return the values of each seed of the method, with the shape (S, I)."""
-        image_N = self.stored_rows.image_N
-        value_SI = np.full((len(cell.fingerprints), image_N.max() + 1), np.nan)
-        for value_I, fingerprint in zip(value_SI, cell.fingerprints, strict=True):
-            row_n = self._rows.counted_rows[self._groups[fingerprint, cell.summary["objective"]]]
-            value_I[image_N[row_n]] = self._rows.value_N[row_n]
-        return value_SI
-
-    def read_pooled(self, cell: GridCell) -> np.ndarray:
-        """Return the mean over the seeds of the method on each image."""
-        return np.ma.masked_invalid(self.read_seeds(cell)).mean(0).filled(np.nan)
-
-
-def _average_common_images(place: SeedDeviation, value_SI: np.ndarray) -> SeedDeviation:
+def _average_common_images(place: SeedDeviation, seeds: ScoreArray[Any]) -> SeedDeviation:
     """Average each seed over the images that all have. A seed without any value is left out."""
-    value_SI = value_SI[np.isfinite(value_SI).any(1)]
-    value_Sn = value_SI[:, np.isfinite(value_SI).all(0)]
-    if not value_Sn.size:
-        return place
-    return replace(
-        place, means=value_Sn.mean(1).tolist(), counts=[value_Sn.shape[1]] * len(value_Sn)
-    )
+    return _enter_means(place, seeds.drop_empty_results().keep_common_images())
 
 
-def _vary_samples(reader: ValueReader, entries: Sequence[_Entry]) -> Iterator[SeedDeviation]:
+def _enter_means(place: SeedDeviation, seeds: ScoreArray[Any]) -> SeedDeviation:
+    seeds = seeds.drop_empty_results()
+    return replace(place, means=list(seeds.means.values()), counts=list(seeds.counts.values()))
+
+
+def _vary_samples(scored_rows: ScoredRows, entries: Sequence[_Entry]) -> Iterator[SeedDeviation]:
     """Yield each method's deviation between the image samples of a `dataset.seed` sweep.
 
     The rows do not record their sample, so only the samples of the last command are known.
     """
-    stored_rows = reader.stored_rows
+    stored_rows = scored_rows.stored_rows
     requests = stored_rows.run.scope.entries if isinstance(stored_rows.run, RunView) else ()
     selections = [Selection.read(request.settings.dataset) for request in requests]
     if len({x.seed for x in selections if x.is_sample}) < 2:
@@ -149,22 +126,27 @@ def _vary_samples(reader: ValueReader, entries: Sequence[_Entry]) -> Iterator[Se
                 by_seed = own.setdefault(replace(selection, seed=None), {})
                 by_seed.setdefault(selection.seed, set()).update(images)
     for place, cell in entries:
-        value_I = reader.read_pooled(cell)
+        scores = scored_rows.arrange(cell.groups).average(lambda group: group.objective)
         for by_seed in samples.get(cell.fingerprints[0], {}).values():
-            drawn = (value_I[sorted(images)] for images in by_seed.values() if images)
-            values = [x[np.isfinite(x)] for x in drawn if np.isfinite(x).any()]
-            means = [float(value_n.mean()) for value_n in values]
-            yield replace(place, source=DATASET_SEED, means=means, counts=list(map(len, values)))
+            drawn = {
+                seed: np.where(np.isin(scores.image_n, list(images)), scores.value_Rn[0], np.nan)
+                for seed, images in by_seed.items()
+            }
+            seeds = ScoreArray.from_values(drawn, scores.cluster_n)
+            yield _enter_means(replace(place, source=DATASET_SEED), seeds)
 
 
 def _vary_other_seeds(
-    reader: ValueReader, entries: Sequence[_Entry], grids: Sequence[MetricGrid], index: CellIndex
+    scored_rows: ScoredRows,
+    entries: Sequence[_Entry],
+    grids: Sequence[MetricGrid],
+    index: CellIndex,
 ) -> Iterator[SeedDeviation]:
     """Yield the deviations between sweep cells that differ only in a seed, such as a metric's."""
     families: dict[tuple[object, ...], dict[str, _Entry]] = {}
     for place, cell in entries:
         column = grids[place.grid].columns[place.column]
-        result = cell.summary["method"], column.metric, column.objective
+        result = cell.groups[0].name.method, column.metric, column.objective
         for options in sorted(index.find_cells(cell.fingerprints)):
             for source, others in _split_off_seeds(options).items():
                 family = families.setdefault((source, others, *result), {})
@@ -173,11 +155,10 @@ def _vary_other_seeds(
     distinct = {(key[0], key[-1], *family): family for key, family in families.items()}
     for family in distinct.values():
         places, cells = zip(*family.values(), strict=True)
-        fingerprints = [fingerprint for cell in cells for fingerprint in cell.fingerprints]
-        value_SI = np.stack([reader.read_pooled(cell) for cell in cells])
+        seeds = {group: cell.fingerprints[0] for cell in cells for group in cell.groups}
         method = places[0].method.partition(", ")[0]  # The rest names one seed.
-        place = replace(places[0], method=method, fingerprints=fingerprints)
-        yield _average_common_images(place, value_SI)
+        place = replace(places[0], method=method, fingerprints=[x.fingerprint for x in seeds])
+        yield _average_common_images(place, scored_rows.arrange(seeds).average(seeds.__getitem__))
 
 
 def _split_off_seeds(options: CellOptions) -> Mapping[str, CellOptions]:

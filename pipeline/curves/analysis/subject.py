@@ -11,7 +11,7 @@ from ...core.storage.gaps import list_gaps
 from ...core.storage.selections import UsedSelections
 from ...core.system.counts import format_count, join_words
 from ...studies.base.statement import describe_precision, describe_target
-from .comparison_groups import ScoredRows
+from .scored_rows import ScoredRows
 
 SUBSET_NOUNS = {"correct": "correctly classified images", "wrong": "misclassified images"}
 GENERIC_NAME = re.compile(r"(?i)(image|img|photo|picture|data|dataset)s?")
@@ -39,32 +39,28 @@ class Subject(NamedTuple):
     @classmethod
     def from_rows(cls, scored_rows: ScoredRows, included: Container[str], subset: str) -> Self:
         """Describe the rows of the `included` fingerprints. Only counted rows matter."""
-        indices = scored_rows.find_groups(included)
-        keys = [scored_rows.keys[index] for index in indices]
-        fingerprints = [key["fingerprint"] for key in keys]
-        is_counted_N = scored_rows.mark_groups(indices) & scored_rows.counted_N
+        groups = scored_rows.find_groups(included)
+        fingerprints = [group.fingerprint for group in groups]
         stored_rows = scored_rows.stored_rows
-        image_N = stored_rows.image_N[is_counted_N]
+        image_N = stored_rows.image_N[scored_rows.mark_counted_rows(groups)]
         n_images = count_distinct(image_N)
         selections = stored_rows.selection_history.find_selections(
             fingerprints, lambda: stored_rows.get_image_names(np.unique(image_N))
         )
         images = format_count(n_images, SUBSET_NOUNS.get(subset, "images"))
-        all_datasets = {str(key["dataset"]) for key in scored_rows.keys}
+        all_datasets = {str(group.labels.dataset) for group in scored_rows.groups}
         if len(all_datasets) > 1 or not all(map(GENERIC_NAME.fullmatch, all_datasets)):
-            images += f" of {join_words([_name_dataset(str(key['dataset'])) for key in keys])}"
+            images += f" of {join_words([_name_dataset(str(x.labels.dataset)) for x in groups])}"
         if is_incomplete := bool(list_gaps(stored_rows.run)):
             images += " (incomplete)"
         attribute, _, value = subset.rpartition(":")
         images += f" whose {attribute} is {value}" if attribute else ""
         caveats = selections.list_caveats(is_one_split=attribute.endswith("split"))
-        precisions = {scored_rows.settings[name].stored.precision for name in fingerprints}
+        precisions = {group.settings.stored.precision for group in groups}
         precision = join_words(list(map(describe_precision, sorted(precisions))), "or")
         return cls(
-            models=join_words([scored_rows.names[name].model for name in fingerprints]),
-            targets=join_words(
-                [describe_target(scored_rows.settings[name].stored) for name in fingerprints], "or"
-            ),
+            models=join_words([group.name.model for group in groups]),
+            targets=join_words([describe_target(group.settings.stored) for group in groups], "or"),
             images=images + "".join(f" ({caveat})" for caveat in caveats),
             selections=selections,
             caveats=caveats,

@@ -18,7 +18,6 @@ from ...attribution.methods.base import Method, MethodTraits
 from ...core.components.limits import AUC_COLUMNS, NORMALISED_AUC
 from ...studies.base import AggregationOptions
 from ...studies.base.titles import LABEL_HEADINGS
-from .comparison_groups import ScoredRows
 from .curve_points import CurvePoints
 from .curve_sums import (
     CORRECTNESS_NAMES,
@@ -31,12 +30,13 @@ from .curve_sums import (
     SCALAR_COLUMNS,
     CurveReadings,
 )
+from .scored_rows import RowGroup, ScoredRows
 from .seed_pools import PooledSeeds
 
 Summary = dict[str, Any]
 """One row of summary.parquet, whose columns depend on the objective and on the metric."""
-Groups = tuple[int, ...]
-"""The index of one group, or the indices of the groups of pooled seeds."""
+Groups = tuple[RowGroup, ...]
+"""One group, or the groups of pooled seeds."""
 UNIT_RANGE_COLUMNS = {*AUC_COLUMNS, *HIGHEST_COLUMNS, *REMOVAL_COLUMNS, "probability", "top1"}
 """The quantities that lie between 0 and 1. Their intervals are clipped to that range."""
 ANY_CORRECTNESS = tuple(CORRECTNESS_NAMES)
@@ -59,6 +59,7 @@ class GroupSummary:
     """The statistics of one group, or of several groups that differ only in their seed.
 
     Attributes:
+        group: The rows, which are those of the first seed for pooled seeds.
         fraction_G: The x values of the mean curves.
         curves: The mean curve of each of `CURVE_COLUMNS`.
         subsets: The same curves for the `correct` and for the `wrong` predictions. A subset without
@@ -69,6 +70,7 @@ class GroupSummary:
             `fraction_G` at which it is drawn.
     """
 
+    group: RowGroup
     summary: Summary
     name: GroupName
     fraction_G: np.ndarray
@@ -105,74 +107,75 @@ class GroupSummarizer:
     """Turns the rows of groups, and of pools of seeds, into means with intervals.
 
     `columns` has `RESULT_COLUMNS` and `evaluations` for each row, or NaN. `extra_columns` has
-    further entries for the summary of each group. Until `add_curves` is called, the summaries have
-    only the columns that need no curve.
+    further entries for the summary of each group.
+
+    Attributes:
+        summaries: The summary of each group and each pool. They have only the columns that need no
+            curve, until `add_curves` completes them in place.
     """
 
     def __init__(
         self,
         scored_rows: ScoredRows,
         columns: Mapping[str, np.ndarray],
-        extra_columns: Sequence[Record],
+        extra_columns: Mapping[RowGroup, Record],
         options: AggregationOptions,
     ):
-        self._rows = scored_rows
+        self.rows = scored_rows
         self._columns = dict(columns)
         self._extra_columns = extra_columns
         self._options = options
-        self._n_rows = np.bincount(scored_rows.group_N)
         self._n_ok = np.bincount(scored_rows.group_N, scored_rows.stored_rows.ok_N).astype(int)
-        self._pools = list(_iter_pooled_groups(scored_rows))
+        pools: dict[tuple[PooledSeeds, str], list[RowGroup]] = {}
+        for group in scored_rows.groups:
+            if group.pool:
+                pools.setdefault((group.pool, group.objective), []).append(group)
+        self._pools = [tuple(groups) for groups in pools.values() if len(groups) > 1]
+        singles = [(group,) for group in scored_rows.groups]
+        self.summaries: dict[Groups, Summary] = {x: {} for x in (*singles, *self._pools)}
         self._means: dict[tuple[Groups, str], Interval] = {}
         self.curves: CurveReadings | None = None
-        self._estimate_means(RESULT_COLUMNS)
+        self._update_summaries(RESULT_COLUMNS)
 
     def add_curves(self, curves: CurveReadings) -> None:
-        """Include the mean curves, and the values that were read off the curves."""
+        """Include the values that were read off the curves."""
         self.curves = curves
         self._columns |= curves.columns
-        self._estimate_means([*HIGHEST_COLUMNS, *PARTIAL_COLUMNS])
+        self._update_summaries([*HIGHEST_COLUMNS, *PARTIAL_COLUMNS])
 
-    def summarize_groups(self) -> list[GroupSummary]:
-        """Summarise each group. Its means are NaN if none of its rows is counted."""
-        groups = [self._summarize_group(group) for group in range(len(self._rows.keys))]
-        for fingerprint in self._rows.names:
-            summaries = [groups[group].summary for group in self._rows.find_groups([fingerprint])]
-            _add_total_cost(summaries, self._rows.settings[fingerprint].method)
-        return groups
+    def average_curves(self) -> tuple[list[GroupSummary], list[GroupSummary]]:
+        """Return the summaries with their mean curves, of the groups and of the pools of seeds."""
+        singles = [self._attach_curves((group,), group.name) for group in self.rows.groups]
+        return singles, [self._attach_curves(x, x[0].pool.name) for x in self._pools if x[0].pool]
 
-    def summarize_pools(self) -> dict[tuple[str, ...], list[GroupSummary]]:
-        """Average the groups of each method that ran with several seeds, for each objective."""
-        pools: dict[tuple[str, ...], list[GroupSummary]] = {}
-        for pool, groups in self._pools:
-            row_n = self._rows.select_counted_rows(groups)
-            summary = {
-                "title": pool.name.title,
-                **self._rows.keys[groups[0]],
-                "method": pool.name.method,
-                "metric": pool.name.metric,
-                "subset": self._options.subset,
-                "seeds": len(groups),
-                "n": count_distinct(self._rows.stored_rows.image_N[row_n]),
-                **self._collect_means(groups, RESULT_COLUMNS),
-            }
-            pools.setdefault(pool.fingerprints, []).append(
-                self._attach_curves(summary, pool.name, groups)
-            )
-        return pools
+    def _update_summaries(self, new_columns: Sequence[str]) -> None:
+        """Estimate the means of further columns, and write all summaries again."""
+        self._estimate_means(new_columns)
+        singles = {group: self._summarize_group(group) for group in self.rows.groups}
+        for fingerprint, settings in self.rows.settings.items():
+            own = [singles[group] for group in self.rows.find_groups([fingerprint])]
+            _add_total_cost(own, settings.method)
+        for groups, summary in self.summaries.items():
+            summary.clear()
+            summary |= singles[groups[0]]
+            if len(groups) > 1 and (pool := groups[0].pool):
+                image_n = self.rows.stored_rows.image_N[self.rows.select_counted_rows(groups)]
+                summary |= {"title": pool.name.title, "seeds": len(groups)}
+                summary |= {"n": count_distinct(image_n)}
+                summary |= self._collect_means(groups, RESULT_COLUMNS)
 
-    def _summarize_group(self, group: int) -> GroupSummary:
-        key, row_n = self._rows.keys[group], self._rows.counted_rows[group]
-        name = self._rows.names[key["fingerprint"]]
+    def _summarize_group(self, group: RowGroup) -> Summary:
+        """Summarise a group. Its means are NaN if none of its rows is counted."""
+        row_n = self.rows.counted_rows[group]
         summary = {
-            "title": name.title,
-            **key,
-            "metric": name.metric,
+            "title": group.name.title,
+            **group.key,
+            "metric": group.name.metric,
             "subset": self._options.subset,
             "n": len(row_n),
-            "failed": int(self._n_rows[group] - self._n_ok[group]),
-            "left_out": int(self._n_ok[group]) - len(row_n),
-            "measure": self._rows.measures[group],
+            "failed": group.errors.total(),
+            "left_out": int(self._n_ok[group.index]) - len(row_n),
+            "measure": group.measure,
         }
         if self.curves and self._has_highest_columns((group,)):
             missed_B = self.curves.missed_NB[row_n].sum(0)
@@ -183,40 +186,35 @@ class GroupSummarizer:
         for column in filter(self._columns.__contains__, MEAN_COLUMNS):
             values_n = self._columns[column][row_n]
             summary[column] = _average(values_n[np.isfinite(values_n)])
-        lowest, highest = self._rows.get_value_range(group)
+        lowest, highest = group.get_value_range()
         summary["value_low"] = max(summary["value_low"], lowest)
         summary["value_high"] = min(summary["value_high"], highest)
-        correct_n = self._rows.stored_rows.correct_N[row_n]
+        correct_n = self.rows.stored_rows.correct_N[row_n]
         summary["accuracy"] = _average(correct_n[correct_n >= 0])
         summary |= self._extra_columns[group]
-        players = "patches" if str(key["players"]).startswith("grid") else "regions"
-        settings = self._rows.settings[key["fingerprint"]]
-        summary["scored_over"] = players if settings.metric.is_over_players else None
-        summary |= settings.magnitude_columns
-        return self._attach_curves(summary, name, (group,))
+        is_over_players = group.settings.metric.is_over_players
+        summary["scored_over"] = group.players_noun if is_over_players else None
+        return summary | group.settings.magnitude_columns
 
     def _has_highest_columns(self, groups: Groups) -> bool:
         """Check for a single group whose rows all have an insertion curve."""
         if not self.curves or len(groups) != 1:
             return False
-        is_insertion = self._rows.keys[groups[0]]["objective"] == "insertion"
-        return is_insertion and bool(
-            self.curves.has_curve_N[self._rows.counted_rows[groups[0]]].all()
-        )
+        has_curve_n = self.curves.has_curve_N[self.rows.counted_rows[groups[0]]]
+        return groups[0].objective == "insertion" and bool(has_curve_n.all())
 
     def _estimate_means(self, columns: Sequence[str]) -> None:
         """Estimate some columns for all groups and pools together, which share their weights."""
-        singles = [(group,) for group in range(len(self._rows.keys))]
         columns_by_groups = {
             groups: [
                 x for x in columns if x not in HIGHEST_COLUMNS or self._has_highest_columns(groups)
             ]
-            for groups in [*singles, *(groups for _, groups in self._pools)]
+            for groups in self.summaries
         }
         options = self._options
         intervals = estimate_means(
             (x for entry in columns_by_groups.items() for x in self._iter_samples(*entry)),
-            self._rows.unit_C,
+            self.rows.unit_C,
             resamples=options.resamples,
             seed=options.seed,
             confidence=options.confidence,
@@ -225,8 +223,8 @@ class GroupSummarizer:
         self._means.update(zip(names, intervals, strict=True))
 
     def _iter_samples(self, groups: Groups, columns: Sequence[str]) -> Iterator[Sample]:
-        row_n = self._rows.select_counted_rows(groups)
-        cluster_n = self._rows.cluster_N[row_n]
+        row_n = self.rows.select_counted_rows(groups)
+        cluster_n = self.rows.cluster_N[row_n]
         n_units = count_distinct(cluster_n)
         for column in columns:
             values_n = self._columns[column][row_n]
@@ -246,7 +244,7 @@ class GroupSummarizer:
             means |= self._get_mean_columns(groups, column)
         if not self.curves:
             return means
-        row_n = self._rows.select_counted_rows(groups)
+        row_n = self.rows.select_counted_rows(groups)
         counts = {x: int(np.isfinite(self._columns[x][row_n]).sum()) for x in PARTIAL_COLUMNS}
         means["n_normalised"] = counts[NORMALISED_AUC]
         means |= self._get_mean_columns(groups, NORMALISED_AUC)
@@ -270,17 +268,17 @@ class GroupSummarizer:
         """
         n_points, confidence = self._options.grid, self._options.confidence
         bands, shown = [Band.build_empty(n_points)] * len(CURVE_COLUMNS), None
-        keys = list(product(groups, correctness))
+        keys = list(product([group.index for group in groups], correctness))
         if self.curves and len(row_n) and self.curves.has_curve_N[row_n].all():
             first, *others = filter(None, map(self.curves.sums.get, keys))
-            n_units = count_distinct(self._rows.cluster_N[row_n])
+            n_units = count_distinct(self.rows.cluster_N[row_n])
             band = sum(others, first).compute_band(n_units, confidence)
             starts = range(0, len(band.mean_G), n_points)
             bands = [band.map(itemgetter(slice(x, x + n_points))) for x in starts]
         elif (points := self._collect_points(keys)) and len(points.row_n) == len(row_n):
             grid_G = np.linspace(0, 1, n_points)
-            n_images = count_distinct(self._rows.stored_rows.image_N[row_n])
-            bands = points.estimate_means(self._rows.cluster_N, n_images, grid_G, confidence)
+            n_images = count_distinct(self.rows.stored_rows.image_N[row_n])
+            bands = points.estimate_means(self.rows.cluster_N, n_images, grid_G, confidence)
             shown = points.choose_coarse_points(n_images, n_points)
         return {
             column: band.map(lambda x: x.clip(0, 1)) if column in UNIT_RANGE_COLUMNS else band
@@ -293,9 +291,10 @@ class GroupSummarizer:
         blocks = list(chain.from_iterable(points.get(key, ()) for key in keys))
         return CurvePoints.concatenate(blocks) if blocks else None
 
-    def _attach_curves(self, summary: Summary, name: GroupName, groups: Groups) -> GroupSummary:
+    def _attach_curves(self, groups: Groups, name: GroupName) -> GroupSummary:
         """Combine a summary row with the mean curves of all, correct and wrong predictions."""
-        stored_rows, row_n = self._rows.stored_rows, self._rows.select_counted_rows(groups)
+        summary = self.summaries[groups]
+        stored_rows, row_n = self.rows.stored_rows, self.rows.select_counted_rows(groups)
         curves, shown = self._compute_curves(groups, row_n, ANY_CORRECTNESS)
         subsets, counts, shown_by_subset = {}, {}, {summary["subset"]: shown}
         for correctness in CORRECT_AND_WRONG:
@@ -308,24 +307,16 @@ class GroupSummarizer:
                 )
         sampled_groups = {group for group, _ in self.curves.points} if self.curves else set()
         return GroupSummary(
+            group=groups[0],
             summary=summary,
             name=name,
             fraction_G=np.linspace(0, 1, self._options.grid),
             curves=curves,
             subsets=subsets,
             counts=counts,
-            is_estimate=not sampled_groups.isdisjoint(groups),
+            is_estimate=not sampled_groups.isdisjoint(group.index for group in groups),
             coarse_points={x: shown for x, shown in shown_by_subset.items() if shown is not None},
         )
-
-
-def _iter_pooled_groups(scored_rows: ScoredRows) -> Iterator[tuple[PooledSeeds, Groups]]:
-    """Yield each pool of seeds with its groups, once for each of its objectives."""
-    keys = scored_rows.keys
-    for pool, objective in product(scored_rows.pools, dict.fromkeys(x["objective"] for x in keys)):
-        seeds = scored_rows.find_groups(pool.fingerprints)
-        if groups := tuple(group for group in seeds if keys[group]["objective"] == objective):
-            yield pool, groups
 
 
 def _average(values_n: np.ndarray) -> float:

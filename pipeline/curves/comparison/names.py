@@ -9,7 +9,7 @@ import pyarrow as pa
 from ...analysis.report.method_styles import MethodStyles
 from ...core.storage.parts import find_distinct_rows
 from ...studies.base.titles import GroupKey
-from ..analysis.metric_grid import GridColumn
+from ..analysis.columns import GridColumn
 from ..analysis.row_settings import collect_metric_names, mark_whole_curves, read_row_settings
 from ..report.column_titles import build_column_titles, describe_as_column
 from .matching import MatchedRows

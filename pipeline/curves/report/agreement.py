@@ -1,27 +1,30 @@
 """Present the agreement between the columns of a main table as a triangle of correlations."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 
-from ...analysis.report.tables import Record, Table
+from ...analysis.report.document import Output, TableBlock
+from ...analysis.report.tables import Record, Table, format_count_range
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.agreement import Agreement
-from .cells import format_count_range
 from .metric_table import MetricTable
+from .table_columns import TableColumns
 
 MAX_WIDE_COLUMNS = 4
 """With more columns, a paper's table has each interval below its value."""
 
 
-def build_agreement_tables(
-    aggregate: CurvesAggregate, tables: Mapping[str, MetricTable]
-) -> dict[str, Table]:
+def build_agreement_blocks(
+    aggregate: CurvesAggregate, columns: TableColumns
+) -> dict[str, TableBlock]:
     """Build the tables by file stem. `agreement_2` belongs to the main table `results_2`."""
     return {
-        stem.replace("results", "agreement"): _build_table(table, agreements)
-        for (stem, table), agreements in zip(tables.items(), aggregate.agreements, strict=True)
-        if agreements
+        stem.replace("results", "agreement"): TableBlock(
+            _build_table(table, own), Output.FILES | Output.PAGE
+        )
+        for (stem, table), own in zip(columns.tables.items(), aggregate.agreements, strict=True)
+        if own
     }
 
 

@@ -30,27 +30,27 @@ class InputPicture(NamedTuple):
     input_size: str
 
 
-def list_results(aggregate: CurvesAggregate, grid: MetricGrid) -> list[NamedResult]:
+def list_results(grid: MetricGrid) -> list[NamedResult]:
     """Return each result of a table once, with every seed of a pool."""
     cells = (cell for column in grid.columns for cell in column.cells.values())
-    summaries = {cell.summary["fingerprint"]: cell.summary for cell in cells}
-    seeds = {pool[0]: pool for pool in aggregate.pools}
+    groups = {group.fingerprint: group for cell in cells for group in cell.groups}
     return [
-        NamedResult(own.description, {**row, "model": grid.subject.models}, own.method)
-        for fingerprint, row in summaries.items()
-        for own in (aggregate.settings[seed] for seed in seeds.get(fingerprint, [fingerprint]))
+        NamedResult(
+            x.settings.description, {**x.key, "model": grid.subject.models}, x.settings.method
+        )
+        for x in groups.values()
     ]
 
 
 def state_table(aggregate: CurvesAggregate, grid: MetricGrid) -> Statement:
     """Collect the facts of a table, beginning with its images."""
-    statement = state_results(list_results(aggregate, grid), (), aggregate.styles.format_title)
+    statement = state_results(list_results(grid), (), aggregate.styles.format_title)
     return replace(statement, facts={"images": _state_images(grid), **statement.facts})
 
 
-def format_statement(aggregate: CurvesAggregate, grid: MetricGrid) -> str:
+def format_statement(grid: MetricGrid) -> str:
     """Return the facts of a table in the lines with which its run has begun."""
-    statement = state_results(list_results(aggregate, grid))
+    statement = state_results(list_results(grid))
     return f"Images: {_state_images(grid).text}\n{statement.format_text()}"
 
 
@@ -59,7 +59,7 @@ def draw_input(
 ) -> InputPicture | None:
     """Draw a table's first image as its file shows it, and as the network got it."""
     stored_rows = aggregate.stored_rows
-    fingerprint = list_results(aggregate, grid)[0].description.fingerprint
+    fingerprint = list_results(grid)[0].description.fingerprint
     is_own_N = mark_value(stored_rows.rows["fingerprint"], fingerprint) & stored_rows.ok_N
     if not is_own_N.any():
         return None

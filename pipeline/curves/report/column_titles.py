@@ -14,9 +14,10 @@ from ...attribution.metrics.pixel_steps import PixelSteps
 from ...core.storage.provenance import ComponentSettings
 from ...runtime.config.yaml_files import CONF_DIR, fill_in_defaults, read_text
 from ...studies.base.titles import GroupKey
-from ..analysis.comparison_groups import GroupLabels
-from ..analysis.metric_grid import GridCell, GridColumn, number_twins
+from ..analysis.columns import GridCell, GridColumn
+from ..analysis.metric_grid import number_twins
 from ..analysis.row_settings import RowSettings, StoredMetric
+from ..analysis.scored_rows import GroupLabels
 
 TITLE_COMMENT = re.compile("^# Column title: (.*)", re.MULTILINE)
 CURVE_MEASURE = re.compile("(auc|mean)_(probability|log_odds|logit|top1|accuracy|output)(.*)")
@@ -104,11 +105,6 @@ def has_own_name(column: GridColumn) -> bool:
     )
 
 
-def is_estimate(column: GridColumn) -> bool:
-    """Check whether `curve_points` has left out points of a column's curves."""
-    return column.settings is not None and column.settings.is_estimate(column.labels.objective)
-
-
 def name_unit(column: GridColumn) -> str | None:
     """Return what a metric scores, such as "pixels" or "imputed patches", for its column title."""
     unit = "pixels" if column.stored_metric.has_class(PixelSteps) else column.over
@@ -119,7 +115,7 @@ def name_unit(column: GridColumn) -> str | None:
 
 
 def _name_column(column: GridColumn) -> str:
-    prefix = "estimated " if is_estimate(column) else ""
+    prefix = "estimated " if column.is_estimate else ""
     name = column.metric
     if column.measure in column.stored_metric.own_measures:
         name = column.declaration.title or name

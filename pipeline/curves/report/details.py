@@ -8,10 +8,9 @@ from typing import NamedTuple
 from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.tables import Table, format_mean, format_number, format_summary_mean
 from ...core.system.counts import join_words
-from ..analysis.aggregate import CurvesAggregate
-from ..analysis.best_method import BestMethod, format_more_images
 from ..analysis.metric_grid import GridMethod
 from ..analysis.summaries import Summary
+from .best_method import BestMethod
 from .table_columns import TableColumn, TableColumns
 
 AUC_HEADINGS = {"auc_probability": "AUC of the probability", "auc_top1": "top-1 AUC"}
@@ -27,17 +26,12 @@ class SetupDetails(NamedTuple):
     costs: Table
 
 
-def build_details(aggregate: CurvesAggregate, columns: TableColumns) -> list[SetupDetails]:
+def build_details(columns: TableColumns, best_methods: Sequence[BestMethod]) -> list[SetupDetails]:
     """Build the report's section "Details": paired tests, curve statistics, controls and times."""
-    verdicts = {verdict.labels: verdict for verdict in aggregate.verdicts}
     details = []
     for _, grouped in groupby(columns, key=lambda column: id(column.table)):
         own = list(grouped)
-        comparisons = [
-            _build_comparisons(column, verdicts[column.content.labels])
-            for column in own
-            if column.content.labels in verdicts
-        ]
+        comparisons = [best.build_table() for best in best_methods if best.column in own]
         statistics = [table for table in map(_build_statistics, own) if table.rows]
         details.append(
             SetupDetails(
@@ -45,30 +39,6 @@ def build_details(aggregate: CurvesAggregate, columns: TableColumns) -> list[Set
             )
         )
     return details
-
-
-def _build_comparisons(column: TableColumn, verdict: BestMethod) -> Table:
-    """Compare each method of a column with the method that has the best mean."""
-    verdict = name_methods(verdict, column)
-    rows = [
-        [
-            rival.title,
-            rival.difference_text,
-            f"{rival.n_worse} of {rival.n}",
-            "no" if rival.tied else "yes",
-            format_more_images(rival.more_images, rival.n),
-        ]
-        for rival in verdict.rivals
-    ]
-    heads = ["method", f"behind {verdict.title} by", "images on which it is worse"]
-    heads += ["significant", "more images needed if the true lead is this large"]
-    return Table(heads, rows, column.title).drop_empty_cells()
-
-
-def name_methods(verdict: BestMethod, column: TableColumn) -> BestMethod:
-    """Give the methods of a verdict the names of their rows in the main table."""
-    titles = {x.title: column.name_method(x.full_title) for x in (verdict, *verdict.rivals)}
-    return verdict.rename(titles.__getitem__)
 
 
 def _build_statistics(column: TableColumn) -> Table:
@@ -83,14 +53,10 @@ def _build_statistics(column: TableColumn) -> Table:
         )
     ]
     rows = [
-        [
-            name,
-            *(format_summary_mean(cell.summary, auc) for auc in aucs),
-            format_number(cell.summary["flip"], ".1f"),
-        ]
+        [name, *(format_summary_mean(cell.summary, auc) for auc in aucs)]
         for name, _, cell in column.rows
     ]
-    heads = ["method", *(AUC_HEADINGS[auc] for auc in aucs), "steps until the flip"]
+    heads = ["method", *(AUC_HEADINGS[auc] for auc in aucs)]
     return Table(heads, rows, column.title).drop_empty_cells()
 
 

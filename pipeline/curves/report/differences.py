@@ -5,13 +5,16 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import Any
 
+from ...analysis.report.document import AnyBlock, Output, TableBlock, Text
 from ...analysis.report.tables import Table, format_interval, wrap_text
 from ...analysis.statistics.groups import IMAGE_COLUMNS
+from ...attribution.metrics.direction import MORE_IS_BETTER
 from ...core.system.counts import format_count, join_words
 from ..analysis.aggregate import TableAggregate
 from ..analysis.differences import Contrast, Difference, Extreme
-from .cells import ARROWS, OPTIMISED_MARK, SweepView, number_stems
-from .metric_table import MetricTable, build_metric_tables
+from .marks import ARROWS, OPTIMISED_MARK
+from .metric_table import MetricTable
+from .table_columns import TableColumns
 
 SCREEN_ROWS = 12
 """The rows of all tables in the terminal together."""
@@ -27,10 +30,10 @@ ESTIMATES_NOTE = (
 )
 
 
-def iter_methods(aggregate: TableAggregate) -> Iterator[tuple[MetricTable, list[Contrast]]]:
+def iter_methods(columns: TableColumns) -> Iterator[tuple[MetricTable, list[Contrast]]]:
     """Yield the contrasts of each method of each table."""
-    for table in build_metric_tables(aggregate).values():
-        own = (contrast for contrast in aggregate.contrasts if contrast.grid is table.grid)
+    for table in columns.tables.values():
+        own = (contrast for contrast in columns.aggregate.contrasts if contrast.grid is table.grid)
         for _, contrasts in groupby(own, key=lambda contrast: contrast.method.title):
             yield table, list(contrasts)
 
@@ -49,9 +52,11 @@ def select_ranking_metric(
     return select_first_metric(aggregate, [x for x in contrasts if x.wins is not None])
 
 
-def format_differences(aggregate: TableAggregate) -> list[str]:
+def format_differences(columns: TableColumns) -> list[str]:
     """Format the paired differences for the terminal, with one metric and a few groups."""
-    methods = list(iter_methods(aggregate))[:MAX_SCREEN_METHODS]
+    aggregate, methods = columns.aggregate, list(iter_methods(columns))[:MAX_SCREEN_METHODS]
+    if not methods:
+        return []
     n_extremes = max(1, MAX_LISTED // len(methods))
     lines: list[dict[str, str]] = []
     findings, extremes = [], []
@@ -78,44 +83,52 @@ def format_differences(aggregate: TableAggregate) -> list[str]:
     return [Table(heads, rows, title).to_text(), "\n".join(map(wrap_text, sentences))]
 
 
-def build_difference_views(aggregate: TableAggregate) -> dict[str, SweepView]:
-    """Build the report's table of all metrics for each method."""
-    views = []
-    for table, contrasts in iter_methods(aggregate):
+def build_difference_blocks(columns: TableColumns) -> dict[str, AnyBlock]:
+    """Build tables/differences, and the page's table of all metrics for each method.
+
+    They name images and groups, so no tracker gets them.
+    """
+    blocks: dict[str, AnyBlock] = {}
+    for number, (table, contrasts) in enumerate(iter_methods(columns), start=1):
         heads, rows = _lay_out(table, contrasts, REPORT_ROWS)
         name = table.name_method(contrasts[0].method)
-        sentences = _describe_extremes(table, name, contrasts, MAX_LISTED)
-        legend = f"{table.subject} {_describe_intervals(aggregate)}"
+        legend = f"{table.subject} {_describe_intervals(columns.aggregate)}"
         if any(contrast.is_optimised for contrast in contrasts):
             legend += f" {OPTIMISED_MARK} marks a curve that one of the methods has optimised."
         heading = f"{_name_pair(table, contrasts[0])}, image by image"
-        views.append(SweepView(heading, Table(heads, rows, legend), sentences))
-    return number_stems("differences", views)
+        blocks[f"differences/{number}"] = TableBlock(
+            Table(heads, rows, legend), Output.PAGE, heading=heading
+        )
+        sentences = "\n".join(_describe_extremes(table, name, contrasts, MAX_LISTED))
+        blocks[f"differences/{number}/extremes"] = Text(sentences, Output.PAGE)
+    if blocks:
+        blocks["differences"] = TableBlock(_build_file_table(columns), Output.FILES)
+    return blocks
 
 
-def build_difference_table(aggregate: TableAggregate) -> Table:
+def _build_file_table(columns: TableColumns) -> Table:
     """Build tables/differences, with one row for each method, metric and group."""
-    rows, records = [], []
-    for table, contrasts in iter_methods(aggregate):
+    aggregate, rows, records = columns.aggregate, [], []
+    for table, contrasts in iter_methods(columns):
         for contrast in contrasts:
             names = [_name_pair(table, contrast), _name_column(table, contrast)]
-            labels = _list_labels(table, contrast) | {"by": aggregate.by}
+            labels = _list_labels(table, contrast) | {"by": aggregate.options.by}
             for difference in (contrast.overall, *contrast.groups):
                 group = difference.group or ALL_IMAGES
                 rows.append([*names, group, str(difference.n), _format_difference(difference)])
                 records.append(labels | _list_values(difference))
-    heads = ["methods", "metric", aggregate.by or "", "images", "difference"]
+    heads = ["methods", "metric", aggregate.options.by or "", "images", "difference"]
     return Table(heads, rows, _describe_intervals(aggregate), records)
 
 
-def list_extremes(aggregate: TableAggregate) -> list[dict[str, Any]]:
+def list_extremes(columns: TableColumns) -> list[dict[str, Any]]:
     """Return the rows of extremes.parquet."""
     return [
         _list_labels(table, contrast)
-        | {"kind": kind, "rank": rank, **describe_image(aggregate, extreme)}
+        | {"kind": kind, "rank": rank, **describe_image(columns.aggregate, extreme)}
         | {"value": extreme.value, "against_value": extreme.reference_value}
         | {"difference": extreme.value - extreme.reference_value}
-        for table, contrasts in iter_methods(aggregate)
+        for table, contrasts in iter_methods(columns)
         for contrast in contrasts
         for kind, extremes in (("win", contrast.wins), ("loss", contrast.losses))
         for rank, extreme in enumerate(extremes or (), start=1)
@@ -124,16 +137,16 @@ def list_extremes(aggregate: TableAggregate) -> list[dict[str, Any]]:
 
 def describe_image(aggregate: TableAggregate, extreme: Extreme) -> dict[str, str]:
     """Return the data set, the shard and the key of an image."""
-    rows = aggregate.scores.scored_rows.stored_rows.rows
+    rows = aggregate.stored_rows.rows
     return {name: rows[name][extreme.row].as_py() for name in IMAGE_COLUMNS}
 
 
-def list_named_images(aggregate: TableAggregate) -> list[tuple[str, ...]]:
+def list_named_images(columns: TableColumns) -> list[tuple[str, ...]]:
     """Return the images that the report's sentences name, so that its gallery can show them."""
     return [
-        tuple(describe_image(aggregate, extreme).values())
-        for _, contrasts in iter_methods(aggregate)
-        for contrast in select_ranking_metric(aggregate, contrasts)
+        tuple(describe_image(columns.aggregate, extreme).values())
+        for _, contrasts in iter_methods(columns)
+        for contrast in select_ranking_metric(columns.aggregate, contrasts)
         for extremes in (contrast.wins, contrast.losses)
         for extreme in (extremes or ())[:MAX_LISTED]
     ]
@@ -161,7 +174,7 @@ def _list_labels(table: MetricTable, contrast: Contrast) -> dict[str, Any]:
         "metric": contrast.column.metric,
         "objective": contrast.column.objective or "",
         "column": contrast.column.record_name,
-        "more_is_better": contrast.column.sign > 0,
+        "more_is_better": MORE_IS_BETTER[contrast.column.sign],
         "optimised": contrast.is_optimised,
     }
 
@@ -198,7 +211,7 @@ def _lay_out(
     if n_hidden := len(set[str | None]().union(*by_group)) - len(rows):
         rows.append([format_count(n_hidden, "more groups"), *[""] * (len(contrasts) + 1)])
     titles = (_name_column(table, contrast).replace(", ", ",\n") for contrast in contrasts)
-    return [table.aggregate.by or "", "images", *titles], rows
+    return [table.aggregate.options.by or "", "images", *titles], rows
 
 
 def _choose_groups(contrasts: Sequence[Contrast], limit: int) -> list[str]:
@@ -231,7 +244,7 @@ def _describe_further_columns(
         for verdict in ("better", "worse"):
             names = [str(x.group) for x in contrast.groups if x.verdict == verdict]
             n_groups = len(names)
-            names = [f"{table.aggregate.by} {_shorten(group)}" for group in names]
+            names = [f"{table.aggregate.options.by} {_shorten(group)}" for group in names]
             if n_groups > MAX_LISTED:
                 names = [format_count(n_groups, "groups")]
             parts += [f"{verdict} for {join_words(names)}"] * bool(names)
@@ -258,7 +271,7 @@ def _describe_extremes(
         for contrast in select_ranking_metric(table.aggregate, contrasts)
     ]
     is_estimated = any(
-        contrast.wins is None for contrast in select_first_metric(table.aggregate, contrasts)
+        contrast.column.is_estimate for contrast in select_first_metric(table.aggregate, contrasts)
     )
     return sentences + [ESTIMATES_NOTE] * is_estimated
 

@@ -1,31 +1,24 @@
 """Say how each edited method differs from its previous version, in the words of the main tables."""
 
 import math
-from collections.abc import Iterable, Sequence
 
+from ...analysis.report.document import Output, Text
 from ...core.system.counts import format_count
 from ..analysis.edits import Edit
-from .metric_table import MetricTable
-from .table_columns import TableColumn, list_columns
-
-HEADING = "Difference from the previous version"
+from .table_columns import TableColumn, TableColumns
 
 
-def describe_edits(edits: Sequence[Edit], tables: Iterable[MetricTable]) -> list[str]:
+def build_edit_block(columns: TableColumns) -> Text:
     """Return a line for each edited method in each column."""
-    lines = (
+    lines = dict.fromkeys(  # Without a curve, both objectives give the same line.
         _describe_edit(edit, column)
-        for column in list_columns(tables)
-        for edit in edits
+        for column in columns
+        for edit in columns.aggregate.edits
         if column.content.objective in (None, edit["objective"])
         if edit["fingerprint"] in column.content.fingerprints
     )
-    return list(dict.fromkeys(lines))  # Without a curve, both objectives give the same line.
-
-
-def format_edits(edits: Sequence[Edit], tables: Iterable[MetricTable]) -> str:
-    """Format the differences as a paragraph for the terminal, which is empty without an edit."""
-    return "\n  ".join([HEADING, *describe_edits(edits, tables)]) if edits else ""
+    outputs, heading = Output.SCREENS | Output.ANY_TRACKER, "Difference from the previous version"
+    return Text("\n".join(lines), outputs, heading=heading, is_wrapped=False)
 
 
 def _describe_edit(edit: Edit, column: TableColumn) -> str:

@@ -2,20 +2,21 @@
 
 from collections.abc import Iterator, Sequence
 
-import numpy as np
 from matplotlib.figure import Figure
 
 from ...analysis.report import figures
 from ...analysis.report.file_names import slugify_distinctly
 from ...analysis.report.grid import Grid, Picture
 from ..analysis.aggregate import CurvesAggregate
+from ..analysis.columns import GridCell
 from ..analysis.differences import Contrast, Extreme
-from ..analysis.metric_grid import GridCell, GridMethod
-from .cells import ARROWS
+from ..analysis.metric_grid import GridMethod
 from .differences import describe_image, iter_methods, select_ranking_metric
 from .gallery_tiles import OrderGallery
+from .marks import ARROWS
 from .method_pictures import draw_heatmap
 from .metric_table import MetricTable
+from .table_columns import TableColumns
 
 N_IMAGES = 6
 MAX_CLASS_LENGTH = 32
@@ -33,7 +34,7 @@ def draw_extremes(
     """
     gallery = OrderGallery(aggregate.stored_rows.run, aggregate.names, aggregate.options.plugins)
     names: list[str] = []
-    for table, contrasts in iter_methods(aggregate):
+    for table, contrasts in iter_methods(TableColumns(aggregate)):
         chosen = [x for name in only for x in table.grid.methods if _get_name(x) == name]
         for contrast in select_ranking_metric(aggregate, contrasts):
             if only and contrast.method not in chosen:
@@ -106,17 +107,14 @@ def _build_grid(
     )
 
 
-def _is_row_of_cell(row: dict[str, str], cell: GridCell) -> bool:
-    is_own = row["fingerprint"] in cell.fingerprints and row["status"] == "ok"
-    return is_own and row["objective"] == cell.summary["objective"]
-
-
 def _find_score(table: MetricTable, cell: GridCell, row_of_image: int) -> float:
     """Return a cell's value for one image, averaged over its seeds."""
     scores = table.aggregate.scores
-    scored_rows = scores.scored_rows
-    image_N = scored_rows.stored_rows.image_N
-    is_own_N = scored_rows.mark_groups(
-        scored_rows.find_groups(cell.fingerprints, cell.summary["objective"])
-    )
-    return float(np.mean(scores.compared_value_N[is_own_N & (image_N == image_N[row_of_image])]))
+    seeds = scores.scored_rows.arrange(cell.groups, scores.compared_value_N)
+    image = table.aggregate.stored_rows.image_N[row_of_image]
+    return float(seeds.keep_images(seeds.image_n == image).value_Rn.mean())
+
+
+def _is_row_of_cell(row: dict[str, str], cell: GridCell) -> bool:
+    is_own = row["fingerprint"] in cell.fingerprints and row["status"] == "ok"
+    return is_own and row["objective"] == cell.summary["objective"]

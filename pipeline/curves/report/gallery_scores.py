@@ -8,7 +8,6 @@ import numpy as np
 from ...analysis.report.content import ScoreColumn
 from ...analysis.statistics import IMAGE_COLUMNS
 from ..analysis.aggregate import CurvesAggregate
-from .column_titles import is_estimate
 from .table_columns import TableColumns
 
 ImageScores = dict[tuple[str, ...], list[tuple[str, str, float]]]
@@ -24,7 +23,7 @@ def describe_columns(aggregate: CurvesAggregate, columns: TableColumns) -> list[
             cell=column.setup,
             objective=column.content.objective or "",
             sign=int(column.content.sign),
-            is_estimate=is_estimate(column.content),
+            is_estimate=column.content.is_estimate,
             methods=[
                 aggregate.names[cell.summary["fingerprint"]].title
                 for _, _, cell in sorted(column.rows, key=lambda row: row[1].is_control)

@@ -7,8 +7,13 @@ from typing import NamedTuple
 
 import numpy as np
 
-from ...analysis.report.document import Chart
-from ...analysis.report.tables import Record, Table, format_interval, format_wide_table, wrap_text
+from ...analysis.report.document import AnyBlock, Chart, Output, TableBlock, Text
+from ...analysis.report.tables import (
+    Record,
+    Table,
+    format_interval,
+    format_number,
+)
 from ...analysis.statistics import Band
 from ...core.system.counts import format_count, join_words
 from ..analysis.aggregate import CurvesAggregate
@@ -17,8 +22,6 @@ from .differences import ALL_IMAGES, REPORT_ROWS, SCREEN_ROWS
 from .table_columns import TableColumns
 
 ORDER_TITLES = ("as a group", "one by one")
-MAX_SENTENCES = 2
-"""The terminal shows more findings than this as a table."""
 UNCOUNTED_REASONS = {
     "first_player": "that the first {player} decides",
     "blank": "whose blank image gives the same decision",
@@ -63,75 +66,77 @@ class InteractionView(NamedTuple):
 def name_findings(aggregate: CurvesAggregate, columns: TableColumns) -> list[Finding]:
     """Name the searches. Variants that one table scores under several metrics name the metric."""
     findings = []
-    for objective in dict.fromkeys(summary.objective for summary in aggregate.savings):
-        summaries = [summary for summary in aggregate.savings if summary.objective == objective]
-        names = columns.name_distinctly([summary.fingerprint for summary in summaries])
+    for objective in dict.fromkeys(summary.group.objective for summary in aggregate.savings):
+        summaries = [
+            summary for summary in aggregate.savings if summary.group.objective == objective
+        ]
+        names = columns.name_distinctly([summary.group.fingerprint for summary in summaries])
         findings += [
-            Finding(name, columns.find_group(summary.fingerprint).setup, summary)
+            Finding(name, columns.find_group(summary.group.fingerprint).setup, summary)
             for name, summary in zip(names, summaries, strict=True)
         ]
     return findings
 
 
+def build_interaction_blocks(
+    aggregate: CurvesAggregate, columns: TableColumns
+) -> dict[str, AnyBlock]:
+    """Build the sentences, the table and the charts."""
+    findings = name_findings(aggregate, columns)
+    text = "\n".join(
+        f"{x.name}, {x.summary.group.objective}: {describe_saving(x.summary)}" for x in findings
+    )
+    blocks: dict[str, AnyBlock] = {"interactions/findings": Text(text, Output.ANY_TRACKER)}
+    if (table := _build_table(aggregate, findings)).records:
+        outputs = Output.FILES | Output.TRACKER if table.rows else Output.NONE
+        blocks["interactions"] = TableBlock(table, outputs)
+    return blocks | {chart.key: chart for chart in _build_charts(aggregate, findings)}
+
+
 def describe_saving(summary: SavingSummary) -> str:
     """State the finding, the images on which it rests, and those that are not counted."""
-    saving, noun = summary.overall, summary.players_noun
+    saving, noun = summary.overall, summary.group.players_noun
     if _is_missing(saving):
         return OLD_ORDERS_NOTE
-    if not (n_images := saving.difference.n):
-        return f"No image can have an interaction. {_describe_uncounted(summary)}"
-    opening = "needs" if summary.objective == "insertion" else "is lost after deleting"
+    opening = "needs" if summary.group.objective == "insertion" else "is lost after deleting"
     sentences = [
         f"The decision {opening} a median of {saving.as_group:g} of {summary.n_players} {noun} in "
         f"the search's order, and {saving.one_by_one:g} if they are ranked one by one."
-    ]
-    if math.isnan(saving.difference.low):
-        sentences.append("The two orders differ on too few images to estimate a saving.")
+    ] * math.isfinite(saving.as_group)
+    if not (n_images := saving.difference.n):
+        sentences.append("No image is left on which a saving can be measured.")
     else:
         sentences.append(
             f"Image by image, the group saves {format_saving(saving)} {noun} (trimmed mean of "
-            f"{n_images:,} images; it needs fewer on {saving.n_fewer:,} and more on "
+            f"{format_count(n_images, 'images')}; it needs fewer on {saving.n_fewer:,} and more on "
             f"{saving.n_more:,})."
         )
-        if not saving.difference.is_significant:
+        if math.isnan(saving.difference.low):
+            sentences.append("The two orders differ on too few images for an interval.")
+        elif not saving.difference.is_significant:
             sentences.append("This saving is not significant.")
     if summary.rests_on_few_images:
         sentences.append("Three images can change this by a fifth, so use more before quoting it.")
     return " ".join(filter(None, [*sentences, _describe_uncounted(summary)]))
 
 
-def describe_finding(finding: Finding) -> str:
-    """State a finding after the names of its method and its objective."""
-    return f"{finding.name}, {finding.summary.objective}: {describe_saving(finding.summary)}"
-
-
-def format_findings(aggregate: CurvesAggregate, findings: Sequence[Finding]) -> str:
-    """Format the findings for the terminal. The groups of images are shown only for `by`."""
-    measured = [x for x in findings if not _is_missing(x.summary.overall)]
-    if not measured:
-        return f"Interactions: {OLD_ORDERS_NOTE}" if findings else ""
-    if len(findings) <= MAX_SENTENCES and not aggregate.by:
-        return "\n".join(wrap_text(f"Interactions of {describe_finding(x)}") for x in findings)
-    n_groups = SCREEN_ROWS // len(measured) - 1 if aggregate.by else 0
-    table = build_interaction_table(aggregate, findings, max(0, n_groups))
-    return "\n".join(filter(None, [format_wide_table(table), wrap_text(table.note)]))
-
-
-def build_interaction_table(
-    aggregate: CurvesAggregate, findings: Sequence[Finding], n_groups: int = SCREEN_ROWS
-) -> Table:
-    """Build tables/interactions. Its rows have at most `n_groups` groups, and its records all."""
+def _build_table(aggregate: CurvesAggregate, findings: Sequence[Finding]) -> Table:
+    """Build tables/interactions. Its rows have the clearest groups, and its records all."""
     rows, records = [], []
     for finding in findings:
         summary = finding.summary
         records += [_build_record(finding, x) for x in (summary.overall, *summary.groups)]
         if not _is_missing(summary.overall):
-            rows.append([f"{finding.name}, {summary.objective}", *_format_cells(summary.overall)])
+            rows.append(
+                [f"{finding.name}, {summary.group.objective}", *_format_cells(summary.overall)]
+            )
             rows += [
                 [f"  {summary.by} {saving.difference.group}", *_format_cells(saving)]
-                for saving in _choose_groups(summary, n_groups)
+                for saving in _choose_groups(summary, SCREEN_ROWS)
             ]
-    noun = join_words([*dict.fromkeys(x.summary.players_noun for x in findings)] or ["patches"])
+    noun = join_words(
+        [*dict.fromkeys(x.summary.group.players_noun for x in findings)] or ["patches"]
+    )
     title = (
         f"Interactions: the median number of {noun} that flip the decision, in the search's order "
         "and ranked one by one. The saving is the 20% trimmed mean of the paired differences, with "
@@ -142,14 +147,14 @@ def build_interaction_table(
         notes.append("A saving has no interval if there are too few images.")
     if any(sum(x.summary.overall.uncounted) for x in findings):
         notes.append(
-            "An image is not counted if its first patch or its blank image decides, or if its "
-            "explained class is not predicted."
+            "An image is not counted if its blank image decides, or if its explained class is not "
+            "predicted. If its first patch decides, only the medians count it."
         )
     if few := [
-        f"{x.name}, {x.summary.objective}" for x in findings if x.summary.rests_on_few_images
+        f"{x.name}, {x.summary.group.objective}" for x in findings if x.summary.rests_on_few_images
     ]:
         notes.append(f"Three images can change the saving by a fifth for {'; '.join(few)}.")
-    if n_groups and any(len(x.summary.groups) > n_groups for x in findings):
+    if any(len(x.summary.groups) > SCREEN_ROWS for x in findings):
         notes.append("Only the clearest groups are shown, and tables/interactions.csv has all.")
     notes += [OLD_ORDERS_NOTE] * any(x.summary.overall.uncounted.missing for x in findings)
     return Table(_list_heads("search"), rows, title, records, note=" ".join(notes))
@@ -166,14 +171,14 @@ def build_interaction_views(
     """Yield what section.html shows of each finding."""
     for finding in findings:
         summary, text = finding.summary, describe_saving(finding.summary)
-        labels = {"method": summary.name.title, "objective": summary.objective}
+        labels = {"method": summary.group.name.title, "objective": summary.group.objective}
         examples = [
             ("/".join(image), f"{as_group} as a group, {one_by_one} one by one")
             for image, (as_group, one_by_one) in summary.examples.items()
         ]
         fraction_G = np.linspace(0, 1, aggregate.options.grid)
         chart = labels | {
-            "players": summary.players_noun,
+            "players": summary.group.players_noun,
             "description": f"{finding.name}: {text}",
             "x": fraction_G.round(4).tolist(),
             "lines": [
@@ -192,18 +197,16 @@ def build_interaction_views(
         )
 
 
-def build_interaction_charts(
-    aggregate: CurvesAggregate, findings: Sequence[Finding]
-) -> list[Chart]:
+def _build_charts(aggregate: CurvesAggregate, findings: Sequence[Finding]) -> list[Chart]:
     """Build a tracker's chart of the share of flipped images, for each objective."""
     fraction_G = np.linspace(0, 1, aggregate.options.grid)
     no_bound_G = np.full_like(fraction_G, np.nan)
     charts: dict[str, dict[str, Band]] = {}
     legend = {}
     for finding in findings:
-        key = aggregate.styles.format_title(finding.summary.name.title)
+        key = aggregate.styles.format_title(finding.summary.group.name.title)
         for title, share_G in _compute_curves(finding.summary, fraction_G).items():
-            lines = charts.setdefault(finding.summary.objective, {})
+            lines = charts.setdefault(finding.summary.group.objective, {})
             lines[f"{key}, {title}"] = Band(mean_G=share_G, low_G=no_bound_G, high_G=no_bound_G)
             legend[f"{key}, {title}"] = f"{finding.name}, {title}"
     return [
@@ -222,19 +225,11 @@ def build_interaction_charts(
 def collect_interaction_numbers(aggregate: CurvesAggregate) -> dict[str, float]:
     """Return each overall saving and its bounds by tracker name, as far as they are defined."""
     return {
-        f"{summary.objective}/{summary.name.title}/interaction_{name}": value
+        f"{summary.group.objective}/{summary.group.name.title}/interaction_{name}": value
         for summary in aggregate.savings
         for name, value in _list_interval(summary.overall).items()
         if not math.isnan(value)
     }
-
-
-def describe_findings(aggregate: CurvesAggregate) -> str:
-    """State all findings for a tracker, without any name from the data."""
-    return "\n".join(
-        f"{aggregate.styles.format_title(x.name.title)}, {x.objective}: {describe_saving(x)}"
-        for x in aggregate.savings
-    )
 
 
 def _is_missing(saving: Saving) -> bool:
@@ -242,13 +237,13 @@ def _is_missing(saving: Saving) -> bool:
 
 
 def _describe_uncounted(summary: SavingSummary) -> str:
-    player = "patch" if summary.players_noun == "patches" else "region"
+    player = "patch" if summary.group.players_noun == "patches" else "region"
     parts = [
         f"{format_count(count, 'images')} {UNCOUNTED_REASONS[reason].format(player=player)}"
         for reason, count in summary.overall.uncounted._asdict().items()
         if count
     ]
-    return f"This leaves out {join_words(parts)}." if parts else ""
+    return f"The saving leaves out {join_words(parts)}." if parts else ""
 
 
 def _list_interval(saving: Saving) -> dict[str, float]:
@@ -267,7 +262,7 @@ def _list_heads(first: str) -> list[str]:
 
 def _format_cells(saving: Saving) -> list[str]:
     n_images = saving.difference.n
-    medians = (f"{x:g}" if n_images else "-" for x in (saving.as_group, saving.one_by_one))
+    medians = (format_number(x, "g") for x in (saving.as_group, saving.one_by_one))
     return [format_saving(saving), *medians, f"{n_images:,}", f"{sum(saving.uncounted):,}"]
 
 
@@ -275,9 +270,9 @@ def _build_record(finding: Finding, saving: Saving) -> Record:
     summary, difference = finding.summary, saving.difference
     return {
         "setup": finding.setup,
-        "method": summary.name.method,
-        "title": summary.name.title,
-        "objective": summary.objective,
+        "method": summary.group.name.method,
+        "title": summary.group.name.title,
+        "objective": summary.group.objective,
         "by": summary.by,
         "group": difference.group or None,
         "n": difference.n,
@@ -300,7 +295,7 @@ def _choose_groups(summary: SavingSummary, limit: int) -> list[Saving]:
 
 
 def _compute_curves(summary: SavingSummary, fraction_G: np.ndarray) -> dict[str, np.ndarray]:
-    if not summary.overall.difference.n:
+    if not summary.fraction_2k.size:
         return {}
     return dict(zip(ORDER_TITLES, summary.compute_flipped_shares(fraction_G), strict=True))
 
@@ -310,9 +305,9 @@ def _count_ranges(summary: SavingSummary) -> dict[str, int]:
     if not len(saved_n := summary.saved_n):
         return {}
     range_n = np.sign(saved_n) * np.frexp(np.abs(saved_n))[1]  # This is the number of bits.
-    counts = {}
+    counts, most = {}, max(summary.n_players - 1, int(np.abs(saved_n).max()))
     for index in range(max(0, range_n.max()), min(0, range_n.min()) - 1, -1):
-        low, high = 2 ** abs(index) // 2, min(2 ** abs(index), int(summary.n_players_n.max())) - 1
+        low, high = 2 ** abs(index) // 2, min(2 ** abs(index), most + 1) - 1
         size = f"{low} to {high}" if low < high else str(low)
         name = f"{size} {'fewer' if index > 0 else 'more'}" if index else "as many"
         counts[name] = int((range_n == index).sum())

@@ -19,7 +19,7 @@ from ...data.rings import ImageRings
 from ...errors import UsageError
 from ...inference.players import View, compute_rank_scores, decode_heatmap, upsample_heatmap
 from ...inference.players.model_input import read_model_input
-from ..analysis.metric_grid import GridCell
+from ..analysis.columns import GridCell
 from ..rows import restore_method_orders
 from ..stored_gains import find_gain_map
 from .metric_table import MetricTable

@@ -13,8 +13,9 @@ from ...core.storage.provenance import ComponentSettings
 from ...core.system.counts import join_words
 from ...errors import UsageError
 from ...studies.base.statement import describe_fill
+from ..analysis.columns import GridColumn
 from ..analysis.magnitudes import mark_magnitudes
-from ..analysis.metric_grid import GridColumn, MetricGrid
+from ..analysis.metric_grid import MetricGrid
 from ..analysis.row_settings import StoredMetric
 from .column_titles import (
     CURVE_MEASURE,

@@ -3,41 +3,29 @@
 import math
 import re
 import textwrap
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import zip_longest
 
+from ...analysis.report.file_names import number_stems
 from ...analysis.report.tables import (
     Record,
     Table,
-    format_mean,
     format_number,
     format_wide_table,
     wrap_text,
 )
+from ...attribution.metrics.direction import MORE_IS_BETTER
 from ...attribution.metrics.pixel_steps import PixelSteps
 from ...core.system.counts import format_count, join_words
 from ...core.system.error_messages import end_sentence
-from ..analysis.aggregate import CurvesAggregate, TableAggregate
-from ..analysis.best_method import BestMethod
-from ..analysis.comparison_groups import GroupLabels
+from ..analysis.aggregate import TableAggregate
+from ..analysis.columns import GridCell
 from ..analysis.magnitudes import describe_magnitudes, mark_magnitudes
-from ..analysis.marks import Mark
-from ..analysis.metric_grid import GridCell, GridMethod, MetricGrid
-from .cells import (
-    ARROWS,
-    CONTROL_ROW,
-    OPTIMISED_MARK,
-    OPTIMISED_NOTE,
-    TEXT_MARKS,
-    UNRANKED_NOTE,
-    combine_marks,
-    explain_marks,
-    has_one_ranking,
-    number_stems,
-)
+from ..analysis.metric_grid import GridMethod, MetricGrid
 from .column_titles import build_column_titles
+from .marks import ARROWS, CONTROL_ROW, MarkedValue, build_marked_table, explain_missing_marks
 
 WIDE_HEADING_WIDTH = 21
 MIN_HEADING_WIDTH = 7
@@ -71,7 +59,7 @@ class MetricTable:
 
     def format_text(self) -> str:
         """Lay out the table in `TEXT_WIDTH` columns, with its legend and its notes below it."""
-        table = self._lay_out(is_text=True)
+        table = self._wrap_headings(self._table)
         body = format_wide_table(replace(table, title=self.label))
         paragraphs = filter(None, [self.describe_controls(), table.title, *self.list_notes()])
         return "\n".join([body, *map(wrap_text, paragraphs)])
@@ -83,7 +71,7 @@ class MetricTable:
         lost, untested = [], []
         for index, title in enumerate(self.titles):
             wins = {method.cells[index].beats_controls for method in self.grid.listed_methods}
-            if True not in wins and self.grid.columns[index].cells:
+            if True not in wins and self.grid.columns[index].sign:
                 (lost if False in wins else untested).append(title)
         sentences = []
         if lost:
@@ -95,7 +83,11 @@ class MetricTable:
             sentences.append(
                 f"There are too few images for a test against the controls in {columns}."
             )
-        return " ".join(sentences) or "In every column, at least one method beats all controls."
+        columns = [column for column in self.grid.columns if column.scored_cells]
+        if sentences or not any(column.sign for column in columns):
+            return " ".join(sentences)
+        extent = "" if all(column.sign for column in columns) else " that has a direction"
+        return f"In every column{extent}, at least one method beats all controls."
 
     def _name_columns(self, titles: Sequence[str]) -> str:
         if len(titles) == len(self.titles) > 1:
@@ -104,7 +96,7 @@ class MetricTable:
 
     def build_files(self) -> Table:
         """Build the table that is written as text, CSV, Markdown and LaTeX."""
-        text, paper = self._lay_out(is_text=True), self.build_for_paper()
+        text, paper = map(self._wrap_headings, (self._table, self.for_paper))
         finding = self.describe_controls()
         text = replace(text, title=_join(self.subject, text.title, finding, *self.list_notes()))
         paper = replace(
@@ -112,9 +104,10 @@ class MetricTable:
         )
         return replace(text, records=self.list_records(), for_paper=paper, subject=self.subject)
 
-    def build_for_paper(self, *, wraps_headings: bool = True) -> Table:
-        """Build the table in which the best means are bold, and their rivals are underlined."""
-        return self._lay_out(is_text=False, wraps_headings=wraps_headings)
+    @property
+    def for_paper(self) -> Table:
+        """The table in which the best means are bold, and their rivals are underlined."""
+        return self._table.for_paper or self._table
 
     def list_records(self) -> list[Record]:
         """Return the unformatted values, with one record for each method and each control."""
@@ -129,7 +122,7 @@ class MetricTable:
                 record[name] = cell.mean
                 values = {"low": cell.low, "high": cell.high, "n": cell.n, "mark": cell.mark}
                 values |= {"optimised": cell.is_optimised, "reason": cell.reason}
-                values["more_is_better"] = column.sign > 0 if column.sign else None
+                values["more_is_better"] = MORE_IS_BETTER[column.sign]
                 values["reads_magnitudes"] = bool(mark_magnitudes(column.summaries))
                 if self.grid.controls:
                     best = self.grid.find_best_control(index)
@@ -167,59 +160,47 @@ class MetricTable:
         ]
         return [*notes, *empty_notes]
 
-    def _lay_out(self, *, is_text: bool, wraps_headings: bool = True) -> Table:
-        """Format all cells. Plain text has signs for the marks that other formats set in type."""
+    @cached_property
+    def _table(self) -> Table:
+        """All cells, below headings that are not wrapped yet."""
         methods, has_controls = self.grid.listed_methods, bool(self.grid.controls)
         names = [*map(self.name_method, methods), *[CONTROL_ROW] * has_controls]
-        columns = [("method", names)]
-        marked: dict[str | None, set[tuple[int, int]]] = {mark: set() for mark in TEXT_MARKS}
+        columns: list[tuple[str, Sequence[str | MarkedValue]]] = [("method", names)]
         for index, column in enumerate(self.grid.columns):
             cells = [method.cells[index] for method in methods]
-            for number, mark in enumerate([*(x.mark for x in cells), self._mark_controls(index)]):
-                if mark:
-                    marked[mark].add((number, len(columns)))
-            texts = self._format_column(index, is_text=is_text)
             heading = self.titles[index] + ARROWS[column.sign] + mark_magnitudes(column.summaries)
-            columns.append((heading, texts))
+            columns.append(
+                (heading, [*map(MarkedValue.from_cell, cells), *self._fold_controls(index)])
+            )
             published = [cell.summary.get("published_auc_probability", math.nan) for cell in cells]
             if column.objective and not all(map(math.isnan, published)):
                 texts = [format_number(value, ".4f") for value in published]
                 columns.append((f"published {column.objective}", texts))
         passes = [format_number(method.forwards, ",.0f") for method in methods]
         columns.append(("forward passes per image", passes + ["0"] * has_controls))
-        is_roomy = len(self.grid.columns) <= MAX_WIDE_COLUMNS
-        width = WIDE_HEADING_WIDTH if is_roomy else MIN_HEADING_WIDTH
-        return Table(
-            [_wrap_heading(*column, width) if wraps_headings else column[0] for column in columns],
-            [list(row) for row in zip_longest(*(texts for _, texts in columns), fillvalue="")],
-            " ".join(self._iter_legend(is_text=is_text)),
-            bold_cells=marked["best"],
-            underlined_cells=marked["tie"],
+        return build_marked_table(
+            [heading for heading, _ in columns],
+            list(zip_longest(*(values for _, values in columns), fillvalue="")),
+            (list(self._explain_means()), list(self._explain_caveats())),
+            is_narrow=len(self.grid.columns) > MAX_WIDE_COLUMNS,
             is_wide=True,  # Even one metric with its costs is too wide for half a page.
             ruled_rows=[len(methods)] * has_controls,
         )
 
-    def _format_column(self, index: int, *, is_text: bool) -> list[str]:
-        """Return the cells of the methods and of the best control."""
-        separator = " " if is_text or len(self.grid.columns) <= MAX_WIDE_COLUMNS else "\n"
-        texts = []
-        for cell in (method.cells[index] for method in self.grid.listed_methods):
-            template = "({})" if cell.is_weak else "{}"
-            template += TEXT_MARKS[cell.mark] * is_text + OPTIMISED_MARK * cell.is_optimised
-            texts.append(format_mean(cell.mean, cell.low, cell.high, template, separator))
-        if best := self.grid.find_best_control(index):
-            cell = best.cells[index]
-            template = "{}" + TEXT_MARKS[self._mark_controls(index)] * is_text
-            mean = format_mean(cell.mean, cell.low, cell.high, template, separator)
-            texts.append(f"{mean}\n{self.name_method(best)}")
-        elif self.grid.controls:
-            texts.append("-")
-        return texts
+    def _wrap_headings(self, table: Table) -> Table:
+        is_roomy = len(self.grid.columns) <= MAX_WIDE_COLUMNS
+        width = WIDE_HEADING_WIDTH if is_roomy else MIN_HEADING_WIDTH
+        columns = zip(table.heads, *table.rows, strict=True)
+        return replace(table, heads=[_wrap_heading(head, cells, width) for head, *cells in columns])
 
-    def _mark_controls(self, index: int) -> Mark | None:
-        return combine_marks(control.cells[index].mark for control in self.grid.controls)
+    def _fold_controls(self, index: int) -> list[str | MarkedValue]:
+        """Return a column's cell in the line of the controls, if the table has that line."""
+        if not (best := self.grid.find_best_control(index)):
+            return ["-"] * bool(self.grid.controls)
+        cells = (control.cells[index] for control in self.grid.controls)
+        return [MarkedValue.from_controls(best.cells[index], cells, self.name_method(best))]
 
-    def _iter_legend(self, *, is_text: bool) -> Iterator[str]:
+    def _explain_means(self) -> Iterator[str]:
         cells = [cell for method in self.grid.listed_methods for cell in method.cells]
         all_cells = [cell for method in self.grid.methods for cell in method.cells]
         is_partial = any(0 < cell.n < self.grid.n_images for cell in cells)
@@ -236,26 +217,18 @@ class MetricTable:
         if self.grid.controls:
             yield "Controls are heatmaps that ignore the model, such as a spot in the centre."
             yield "Parentheses mark a method that paired tests cannot show to beat every control."
-        yield from explain_marks({cell.mark for cell in all_cells}, is_text=is_text)
-        if any(cell.is_optimised for cell in cells):
-            yield OPTIMISED_NOTE
-        unranked = [
-            x for column in self.grid.columns if not column.is_ranked for x in column.cells.values()
-        ]
-        if any(cell.is_optimised for cell in unranked):
-            yield UNRANKED_NOTE
-        if note := describe_magnitudes(self.aggregate.styles, (cell.summary for cell in cells)):
-            yield note
+
+    def _explain_caveats(self) -> Iterator[str]:
+        yield from explain_missing_marks(self.grid.columns)
+        summaries = (cell.summary for method in self.grid.listed_methods for cell in method.cells)
+        yield describe_magnitudes(self.aggregate.styles, summaries)
         names_by_rules: dict[str, list[str]] = {}
         for method in self.grid.methods:
             for rules in {cell.outdated_rules for cell in method.cells if cell.outdated_rules}:
                 names_by_rules.setdefault(rules, []).append(self.name_method(method))
         for rules, names in names_by_rules.items():
             yield f"For {join_words(names)}, some values follow {rules}."
-            if any(cell.outdated_rules for cell in unranked):
-                yield "A column that mixes them with today's values has no best method."
-            if is_text:
-                yield "To score the stored orders again, repeat the command that computed them."
+            yield "To score the stored orders again, repeat the command that computed them."
 
     def name_method(self, method: GridMethod) -> str:
         """Return the display name of a method, as the table's first column shows it."""
@@ -272,10 +245,8 @@ def build_metric_tables(aggregate: TableAggregate) -> dict[str, MetricTable]:
 
 def shows_main_table(table: MetricTable) -> bool:
     """Check whether the terminal prints this table, instead of a sweep's overview of cells."""
-    aggregate = table.aggregate
-    return has_one_ranking(aggregate) or not aggregate.cell_index.find_cells(
-        table.grid.fingerprints
-    )
+    index = table.aggregate.cell_index
+    return index.has_one_ranking or not index.find_cells(table.grid.fingerprints)
 
 
 def describe_gap(grid: MetricGrid, cell: GridCell, *, with_errors: bool = True) -> str:
@@ -302,30 +273,14 @@ def describe_empty_heatmaps(method: GridMethod) -> str:
     return f"The heatmap is empty for {images}, which the means include."
 
 
-def collect_metric_records(tables: Iterable[MetricTable]) -> list[Record]:
-    """Return the records of all tables. If there are several, the key `setup` tells them apart."""
-    return [record for table in tables for record in table.list_records()]
-
-
-def list_stated_verdicts(aggregate: CurvesAggregate) -> list[BestMethod]:
-    """Return the best methods that get a sentence. Otherwise, the marks say it better."""
-    titles: dict[GroupLabels, str] = {}
-    for grid in aggregate.metric_grids:
-        has_one_metric = len({(x.metric, x.labels.judge) for x in grid.columns}) == 1
-        for column, title in zip(grid.columns, build_column_titles(grid.columns), strict=True):
-            is_marked = any(cell.mark for cell in column.cells.values())
-            if is_marked and not grid.has_many_metrics and not grid.controls:
-                with_setup = f"{title} ({grid.label})" if grid.label else title
-                titles[column.labels] = "" if has_one_metric else with_setup
-    return [
-        replace(verdict.rename(aggregate.styles.format_title), column_title=titles[verdict.labels])
-        for verdict in aggregate.verdicts
-        if verdict.labels in titles
-    ]
-
-
-def suggest_controls(tables: Iterable[MetricTable]) -> str:
-    """Return advice to add `controls` if a heatmap that ignores the model may win a metric."""
+def suggest_changes(tables: Collection[MetricTable]) -> list[str]:
+    """Advise a metric if a table has only optimised columns, and controls where they may win."""
+    advice = []
+    for grid in (table.grid for table in tables):
+        columns = [column for column in grid.columns if len(column.scored_cells) > 1]
+        is_optimised = any(cell.is_optimised for x in columns for cell in x.scored_cells)
+        if is_optimised and not any(column.ranking.is_fair for column in columns):
+            advice = ["Add `imputed` to metrics for columns that no search has optimised."]
     for table in tables:
         if table.grid.controls or all(method.is_control for method in table.grid.methods):
             continue
@@ -333,8 +288,8 @@ def suggest_controls(tables: Iterable[MetricTable]) -> str:
             metric = column.stored_metric
             is_deletion = metric.has_class(PixelSteps) and column.objective == "deletion"
             if column.declaration.needs_controls or (is_deletion and column.sign < 0):
-                return f'Add `controls` to methods: a trivial heatmap may win "{title}".'
-    return ""
+                return [*advice, f'Add `controls` to methods: a trivial heatmap may win "{title}".']
+    return advice
 
 
 def _join(*sentences: str) -> str:

@@ -4,20 +4,19 @@ from pathlib import Path
 
 from ...analysis.report import figures, paper
 from ...analysis.report.content import describe_estimates
+from ...analysis.report.document import Document
 from ...analysis.report.templates import render_template
-from . import edits
-from .interactions import describe_finding
+from ..analysis.aggregate import CurvesAggregate
 from .mean_curves import build_metric_charts
 from .table_columns import TableColumns
-from .views import ResultViews
 
 CHART_WIDTH_INCHES = 4.75
 
 
-def render_notebook_html(views: ResultViews) -> str:
+def render_notebook_html(
+    aggregate: CurvesAggregate, columns: TableColumns, document: Document
+) -> str:
     """Render the tables, the best methods and the mean curves of each metric."""
-    aggregate = views.aggregate
-    columns = TableColumns(aggregate, views.metric_tables.values())
     charts, curves = [], []
     for number, metric in enumerate(build_metric_charts(aggregate, columns), start=1):
         if selected := [x for chart in metric.charts if (x := chart.select_first_curves()).lines]:
@@ -27,10 +26,8 @@ def render_notebook_html(views: ResultViews) -> str:
             curves += [curve for chart in selected for curve in chart.curves]
     html = render_template(
         Path(__file__).with_suffix(".html"),
-        edits_heading=edits.HEADING,
-        edit_lines=edits.describe_edits(aggregate.edits, views.metric_tables.values()),
-        views=views,
-        findings=[describe_finding(finding) for finding in views.findings],
+        tables=columns.tables,
+        document=document,
         estimates_note=describe_estimates(curves),
         charts=charts,
     )

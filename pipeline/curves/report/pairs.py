@@ -2,12 +2,14 @@
 
 import math
 from collections.abc import Iterator, Sequence
+from functools import partial
 from itertools import islice, pairwise
 from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow.compute as pc
 
+from ...analysis.report.document import AnyBlock, Output, Pictures, TableBlock, Text
 from ...analysis.report.encoding import encode_rgb_image
 from ...analysis.report.gallery import Gallery
 from ...analysis.report.tables import Table, format_interval
@@ -33,8 +35,8 @@ class PairView(NamedTuple):
     examples: Sequence[tuple[str, str, str]]
 
 
-def build_pair_tables(aggregate: CurvesAggregate) -> dict[str, Table]:
-    """Build the table of the shares and the strengths by its file stem, if the run has pairs."""
+def build_pair_blocks(aggregate: CurvesAggregate) -> dict[str, AnyBlock]:
+    """Build the conclusions, the table and the examples, if the run has pairs."""
     summaries = aggregate.pairs
     if not summaries:
         return {}
@@ -56,12 +58,17 @@ def build_pair_tables(aggregate: CurvesAggregate) -> dict[str, Table]:
         for summary in summaries
     ]
     caption = "Pairs: shares of the variance, and the strength of an interaction in log-odds"
-    return {"pairs": Table(["quantity", *headings], rows, caption, records=records)}
-
-
-def describe_pair_summaries(aggregate: CurvesAggregate) -> dict[str, str]:
-    """Return the conclusion of each summary by tracker name."""
-    return {f"pairs/{summary.name.title}/answer": _describe(summary) for summary in aggregate.pairs}
+    table = Table(["quantity", *headings], rows, caption, records=records)
+    answers = {
+        f"pairs/{x.name.title}/answer": Text(
+            f"{name}: {_describe(x)}", Output.TERMINAL | Output.TRACKER
+        )
+        for name, x in zip(headings, summaries, strict=True)
+    }
+    return answers | {
+        "pairs": TableBlock(table, Output.FILES | Output.PAGE | Output.TRACKER),
+        "pairs/images": Pictures(partial(_draw_tracked_examples, aggregate)),
+    }
 
 
 def collect_pair_numbers(aggregate: CurvesAggregate) -> dict[str, float]:
@@ -92,11 +99,9 @@ def build_pair_views(
     ]
 
 
-def draw_pair_examples(
-    aggregate: CurvesAggregate, plugins: Sequence[str], n_images: int
-) -> list[dict[str, Any]]:
+def _draw_tracked_examples(aggregate: CurvesAggregate, n_images: int) -> list[dict[str, Any]]:
     """Draw at most `n_images` examples of each summary, as the rows of a tracker's table."""
-    gallery = Gallery(aggregate.stored_rows.run, aggregate.names, plugins)
+    gallery = Gallery(aggregate.stored_rows.run, aggregate.names, aggregate.options.plugins)
     return [
         {
             "links": (255 * example.picture_HWC).round().astype(np.uint8),

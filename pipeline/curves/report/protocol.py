@@ -21,22 +21,22 @@ from ...studies.base.statement import (
     is_default,
 )
 from ..analysis.aggregate import CurvesAggregate
+from ..analysis.comparisons import TOO_FEW_IMAGES
 from ..analysis.metric_grid import GridMethod, MetricGrid
+from ..analysis.scored_rows import GroupLabels
 from .assumptions import list_results, state_table
-from .column_titles import is_estimate
 from .further_settings import list_further_settings
 from .metric_sentences import describe_metrics, describe_settings
+from .metric_table import MetricTable
 
 
-def describe_protocol(aggregate: CurvesAggregate, grid: MetricGrid) -> str:
+def describe_protocol(aggregate: CurvesAggregate, table: MetricTable) -> str:
     """State the data, the model, its input, the masking, each metric and the statistics.
 
     A second line lists the settings that the sentences leave out.
     """
-    names = [
-        aggregate.styles.format_title(grid.shorten_title(method)) for method in grid.listed_methods
-    ]
-    results, statement = list_results(aggregate, grid), state_table(aggregate, grid)
+    grid, names = table.grid, list(map(table.name_method, table.grid.listed_methods))
+    results, statement = list_results(grid), state_table(aggregate, grid)
     stored = results[0].description.stored
     software = f"Pixel Quorum {stored.versions.get('pixel-quorum', '')}"
     sentences = [
@@ -46,7 +46,8 @@ def describe_protocol(aggregate: CurvesAggregate, grid: MetricGrid) -> str:
         *_describe_explanations(aggregate, grid, statement),
         *describe_metrics(grid),
         *_describe_readings(aggregate, grid),
-        *_describe_statistics(grid, aggregate.confidence),
+        *_describe_intervals(grid, aggregate.confidence),
+        *_describe_tests(aggregate, table),
     ]
     settings = list_further_settings(results, aggregate.options)
     return f"{' '.join(sentences)}\n{settings}"
@@ -131,7 +132,7 @@ def _describe_readings(aggregate: CurvesAggregate, grid: MetricGrid) -> Iterator
         has_others = any(column.cells and not column.objective for column in grid.columns)
         yield curves + ", and all other metrics used the insertion order" * has_others + "."
     if points := " or ".join(map(str, grid.curve_points)):
-        has_exact = any(x.objective and x.cells and not is_estimate(x) for x in grid.columns)
+        has_exact = any(x.objective and x.cells and not x.is_estimate for x in grid.columns)
         areas = "The areas that are marked as estimates" if has_exact else "The areas"
         yield (
             f"{areas} were estimated without bias from both ends and about {points} evenly "
@@ -165,7 +166,7 @@ def _describe_player_maps(aggregate: CurvesAggregate, grid: MetricGrid) -> Itera
         yield "Without a heatmap, the pointing game took the middle of the first patch."
 
 
-def _describe_statistics(grid: MetricGrid, confidence: float) -> Iterator[str]:
+def _describe_intervals(grid: MetricGrid, confidence: float) -> Iterator[str]:
     if grid.n_images < MIN_UNITS:
         yield f"We report means with {100 * confidence:g}% bootstrap intervals."
     else:
@@ -174,17 +175,38 @@ def _describe_statistics(grid: MetricGrid, confidence: float) -> Iterator[str]:
             "with a correction for skewness, or from a bootstrap for heavy tails and for fewer "
             f"than {MIN_UNITS:,} independent images."
         )
-    if len(grid.listed_methods) > 1:
+
+
+def _describe_tests(aggregate: CurvesAggregate, table: MetricTable) -> Iterator[str]:
+    """Name the columns whose tests comparisons.parquet holds, and say why others have none."""
+    grid = table.grid
+    titles = {x.labels: f'"{title}"' for x, title in zip(grid.columns, table.titles, strict=True)}
+    tested: dict[str, list[str]] = {}
+    for row in aggregate.comparisons.comparisons:
+        if (title := titles.get(GroupLabels.from_row(row))) and row["verdict"] != TOO_FEW_IMAGES:
+            given = aggregate.styles.format_title(str(aggregate.options.against))
+            tested.setdefault("the best one" if row["chosen"] else given, []).append(title)
+    for reference, own in tested.items():
+        columns = join_words([title for title in titles.values() if title in own])
         yield (
-            "For each metric, we compared the methods with the best one by paired tests on the "
-            "same images, with a correction for multiple comparisons."
+            f"For {columns}, we compared the methods with {reference} by paired tests on the same "
+            "images, with a correction for multiple comparisons within each column."
         )
+    optimised: dict[str, list[str]] = {}
+    for index, column in enumerate(grid.columns):
+        searches = [table.name_method(x) for x in grid.methods if x.cells[index].is_optimised]
+        if searches and len(column.scored_cells) > 1 and not column.ranking.is_fair:
+            optimised.setdefault(join_words(searches), []).append(titles[column.labels])
+    for searches, own in optimised.items():
+        yield f"{searches} had optimised {join_words(own)}, so we name no best method there."
     if grid.controls:
         controls = join_words(sorted(set(map(_describe_control, grid.controls))))
         yield f"The controls, which do not use the model, were {controls}."
+    if grid.controls and any(x.beats_controls is not None for y in grid.methods for x in y.cells):
         yield (
             "A method beats them if paired tests show it to be better than each, at the "
-            f"{100 - 100 * confidence:g}% level after Holm's correction for the number of methods."
+            f"{100 - 100 * aggregate.confidence:g}% level after Holm's correction for the number "
+            "of methods."
         )
 
 

@@ -4,7 +4,7 @@ The section has the table of methods by metrics, the curves, the interactions, a
 """
 
 import math
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 from itertools import compress
 from pathlib import Path
@@ -16,31 +16,28 @@ from markupsafe import Markup
 
 from ...analysis.report import Section
 from ...analysis.report.content import describe_estimates
+from ...analysis.report.document import Document
 from ...analysis.report.gallery import Gallery
 from ...analysis.report.glossary import explain_headings
 from ...analysis.report.grid import Grid
 from ...analysis.report.templates import render_grid, render_template
 from ...attribution.methods.base import MethodTraits
-from ...core.storage import RunDir
-from ...studies.base import AggregationOptions
 from ..analysis.aggregate import CurvesAggregate
-from ..analysis.best_method import BestMethod
-from ..analysis.sufficiency import Sufficiency
 from ..analysis.summaries import GroupSummary
-from . import edits
-from .assumptions import InputPicture, draw_input, state_table
-from .details import build_details, describe_added_passes, name_methods
+from .assumptions import InputPicture, draw_input
+from .best_method import find_best_methods
+from .details import build_details, describe_added_passes
 from .differences import list_named_images
 from .gallery_scores import collect_scores, describe_columns
 from .gallery_tiles import OrderGallery, build_tiles
-from .interactions import build_interaction_views, list_example_images
+from .interactions import build_interaction_views, list_example_images, name_findings
 from .mean_curves import MetricCharts, build_metric_charts
 from .method_pictures import draw_images_by_methods, draw_mosaics_by_methods
 from .metric_table import shows_main_table
 from .pair_links import LINKS_LEGEND
 from .pairs import PairView, build_pair_views
-from .protocol import describe_protocol
-from .table_columns import TableColumn, TableColumns
+from .steps import explain_sufficiency, state_sufficiency
+from .table_columns import TableColumns
 from .tables import (
     build_changes_table,
     build_confidence_table,
@@ -48,16 +45,15 @@ from .tables import (
     split_by_metric,
 )
 from .trade_offs import build_cost_grids, build_parameter_grids
-from .views import ResultViews
 
 MAX_PICTURED_GRIDS = 4
 """A large sweep shows images by methods and plots only for its first cells."""
 
 
 def build_section(
-    run: RunDir,
-    views: ResultViews,
-    options: AggregationOptions,
+    aggregate: CurvesAggregate,
+    columns: TableColumns,
+    document: Document,
     n_gallery_images: int,
     linked_images: Sequence[tuple[str, ...]] = (),
 ) -> Section:
@@ -67,10 +63,9 @@ def build_section(
     `linked_images`, which are the (dataset, shard, key) that other sections link to. Its entries
     are built when they are iterated.
     """
-    aggregate = views.aggregate
-    stored_rows = aggregate.stored_rows
+    stored_rows, run = aggregate.stored_rows, aggregate.stored_rows.run
     n_images = len(stored_rows.first_rows)
-    examples = [*list_example_images(aggregate), *list_named_images(aggregate)]
+    examples = [*list_example_images(aggregate), *list_named_images(columns)]
     examples *= bool(n_gallery_images)
     first_images = stored_rows.get_first_images(n_gallery_images)
     images = list(dict.fromkeys([*first_images, *examples, *linked_images]))
@@ -78,16 +73,15 @@ def build_section(
         stored_rows.read_full_rows(images).drop_columns(["heat", "mosaic_heat", "pixel_steps"]),
         aggregate.repeated_groups,
     )
-    columns = TableColumns(aggregate, views.metric_tables.values())
 
     def name_column(fingerprint: str, objective: str) -> str:
         column = columns.find_group(fingerprint, objective)
         return column.add_setup(column.title)
 
-    gallery = OrderGallery(run, aggregate.names, options.plugins, name_column)
+    gallery = OrderGallery(run, aggregate.names, aggregate.options.plugins, name_column)
     metric_charts = build_metric_charts(aggregate, columns)
     pair_views = build_pair_views(aggregate, columns, gallery if n_gallery_images else None)
-    pictured = list(views.metric_tables.values())[:MAX_PICTURED_GRIDS]
+    pictured = list(columns.tables.values())[:MAX_PICTURED_GRIDS]
     pictures = {
         kind: [
             (table.label, render_grid(grid))
@@ -96,11 +90,15 @@ def build_section(
         ]
         for kind, draw in (("images", draw_images_by_methods), ("mosaics", draw_mosaics_by_methods))
     }
-    protocols = _build_protocols(views, gallery if n_gallery_images else None)
+    protocols = _build_protocols(
+        aggregate, columns, document, gallery if n_gallery_images else None
+    )
     scores = collect_scores(aggregate, columns, images) if images else {}
     entries = gallery.iter_entries(gallery_rows, build_tiles, len(images))
     return Section(
-        html=_render_html(views, columns, metric_charts, pair_views, pictures, protocols),
+        html=_render_html(
+            aggregate, columns, document, metric_charts, pair_views, pictures, protocols
+        ),
         models=list(dict.fromkeys(group.name.model for group in aggregate.groups)),
         datasets=list(dict.fromkeys(str(group.summary["dataset"]) for group in aggregate.groups)),
         run=run,
@@ -122,21 +120,22 @@ class _Protocol(NamedTuple):
     label: str
     paragraph: str
     settings: str
-    facts: list[dict[str, str]]
+    facts: Sequence[Mapping[str, str]]
     picture: InputPicture | None
 
 
-def _build_protocols(views: ResultViews, gallery: Gallery | None) -> list[_Protocol]:
+def _build_protocols(
+    aggregate: CurvesAggregate, columns: TableColumns, document: Document, gallery: Gallery | None
+) -> list[_Protocol]:
     """Describe each table. A picture that an earlier table has shown is not repeated."""
     protocols: list[_Protocol] = []
-    for number, table in enumerate(views.metric_tables.values()):
-        aggregate, grid = views.aggregate, table.grid
-        paragraph, _, settings = describe_protocol(aggregate, grid).rpartition("\n")
+    for number, (stem, table) in enumerate(columns.tables.items()):
+        paragraph, _, settings = document.texts[f"{stem}/protocol"].rpartition("\n")
         picture = None
         if gallery is not None and number < MAX_PICTURED_GRIDS:
-            picture = draw_input(aggregate, grid, gallery)
+            picture = draw_input(aggregate, table.grid, gallery)
         picture = None if picture in (x.picture for x in protocols) else picture
-        facts = state_table(aggregate, grid).list_records()
+        facts = document.get_records(f"{stem}/facts")
         protocols.append(_Protocol(table.label, paragraph, settings, facts, picture))
     return protocols
 
@@ -155,39 +154,43 @@ def _drop_repeated_orders(rows: pa.Table, repeated: Container[tuple[str, str]]) 
 
 
 def _render_html(
-    views: ResultViews,
+    aggregate: CurvesAggregate,
     columns: TableColumns,
+    document: Document,
     metric_charts: Sequence[MetricCharts],
     pair_views: Sequence[PairView],
     pictures: Mapping[str, Sequence[tuple[str, Markup]]],
     protocols: Sequence[_Protocol],
 ) -> Markup:
     """Fill the template section.html."""
-    aggregate = views.aggregate
+    best_methods = find_best_methods(aggregate, columns)
     cells = [(name, cell.summary) for column in columns for name, _, cell in column.rows]
     return render_template(
         Path(__file__).with_name("section.html"),
-        views=views,
+        document=document,
+        tables=columns.tables,
+        paper_tables=aggregate.paper_tables,
         heading_terms=explain_headings(column.heading for column in columns),
         shows_main_table=shows_main_table,
-        verdicts=list(_place_verdicts(views, columns)),
+        verdicts=[best for best in best_methods if best.is_stated],
         accuracies=_format_accuracies(aggregate.groups),
         passes_note=describe_added_passes(aggregate.styles, [summary for _, summary in cells]),
-        edits_heading=edits.HEADING,
-        edit_lines=edits.describe_edits(aggregate.edits, views.metric_tables.values()),
         metric_charts=metric_charts,
         estimates_note=describe_estimates([x for metric in metric_charts for x in metric.curves]),
         pictures=pictures,
         parameter_plots=_render_plots(build_parameter_grids(aggregate)),
-        cost_plots=_render_plots(build_cost_grids(views.metric_tables)),
+        cost_plots=_render_plots(build_cost_grids(columns.tables)),
         has_searches=any(MethodTraits(x.method).searches for x in aggregate.settings.values()),
         protocols=protocols,
         has_gallery=bool(pictures["images"]),
-        interactions=list(build_interaction_views(aggregate, views.findings)),
+        interactions=list(build_interaction_views(aggregate, name_findings(aggregate, columns))),
         pair_views=pair_views,
         links_legend=LINKS_LEGEND,
-        sufficiency=_name_sufficiency(aggregate.sufficiency, columns),
-        details=build_details(aggregate, columns),
+        sufficiency=[
+            (x, state_sufficiency(x), explain_sufficiency(x, columns))
+            for x in aggregate.sufficiency
+        ],
+        details=build_details(columns, best_methods),
         confidence_percent=100 * aggregate.confidence,
         confidence_tables=split_by_metric(aggregate, columns, build_confidence_table),
         changes_tables=split_by_metric(aggregate, columns, build_changes_table),
@@ -202,32 +205,6 @@ def _render_plots(grids: Mapping[str, Grid]) -> list[tuple[str, Markup]]:
         note = f"The command pixel-quorum figures draws all {len(grids)} such plots."
         shown[-1] = replace(shown[-1], caption=f"{shown[-1].caption} {note}")
     return [(grid.title, render_grid(grid)) for grid in shown]
-
-
-def _place_verdicts(
-    views: ResultViews, columns: TableColumns
-) -> Iterator[tuple[TableColumn, str, BestMethod]]:
-    """Yield each stated verdict with its column, and the words with which its sentence begins."""
-    verdicts = {verdict.labels: verdict for verdict in views.stated_verdicts}
-    for column in columns:
-        if verdict := verdicts.get(column.content.labels):
-            objective = column.content.objective
-            n_alike = sum(x.objective == objective for x in column.table.grid.columns)
-            is_plain = objective and n_alike == 1
-            opening = f"For {objective}" if is_plain else f'In the column "{column.title}"'
-            yield column, opening, name_methods(verdict, column)
-
-
-def _name_sufficiency(results: Sequence[Sufficiency], columns: TableColumns) -> list[Sufficiency]:
-    """Give the methods the names of their rows, and several results the titles of their columns."""
-    named = []
-    for result in results:
-        column = columns.find_group(result.best.fingerprints[0], "insertion")
-        methods = {x.title: replace(x, name=column.name_method(x.title)) for x in result.methods}
-        label = column.add_setup(column.title) if len(results) > 1 or column.setup else ""
-        best = methods[result.best.title]
-        named.append(replace(result, group_label=label, methods=[*methods.values()], best=best))
-    return named
 
 
 def _describe_method_styles(

@@ -3,11 +3,12 @@
 from collections.abc import Sequence
 from itertools import accumulate
 
-from ...analysis.report.tables import Record, Table, choose_number_format
+from ...analysis.report.document import Output, TableBlock
+from ...analysis.report.tables import Record, Table, choose_number_format, format_count_range
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.seed_deviations import DATASET_SEED, METHOD_SEED, SeedDeviation
-from .cells import SweepView, format_count_range
 from .metric_table import MetricTable
+from .table_columns import TableColumns
 
 CAPTION = (
     "Each seed gives one mean over the images. The table has the average of these means, and their "
@@ -17,9 +18,11 @@ COMMON_IMAGES_NOTE = "The means cover the images that all seeds have."
 OWN_IMAGES_NOTE = f"For {DATASET_SEED}, each mean covers the images that its seed has drawn."
 
 
-def build_seed_view(aggregate: CurvesAggregate, tables: Sequence[MetricTable]) -> SweepView:
-    """Build a block for each metric, with a row for each method that has several seeds."""
-    deviations = aggregate.seed_deviations
+def build_seed_blocks(aggregate: CurvesAggregate, columns: TableColumns) -> dict[str, TableBlock]:
+    """Build the table with a row for each metric and each method that has several seeds, if any."""
+    deviations, tables = aggregate.seed_deviations, list(columns.tables.values())
+    if not deviations:
+        return {}
     blocks: dict[str, list[list[str]]] = {}
     for entry in deviations:
         spec = choose_number_format([entry.mean, entry.deviation], ".3f")
@@ -49,15 +52,15 @@ def build_seed_view(aggregate: CurvesAggregate, tables: Sequence[MetricTable]) -
         is_wide=True,
         ruled_rows=list(accumulate(map(len, blocks.values())))[:-1],
     )
-    fingerprints = {name for entry in deviations for name in entry.fingerprints}
-    return SweepView("Deviation between seeds", table, [], len(headings) - 1, fingerprints)
+    outputs = Output.FILES | Output.PAGE | Output.TRACKER
+    return {"seeds": TableBlock(table, outputs, heading="Deviation between seeds")}
 
 
 def _name_setup(
     aggregate: CurvesAggregate, tables: Sequence[MetricTable], entry: SeedDeviation
 ) -> str:
     """Name the cells of a deviation, or else whatever tells its grid from the others."""
-    return aggregate.cell_index.format_shared_options(entry.fingerprints) or (
+    return aggregate.cell_index.name_shared_options(entry.fingerprints) or (
         tables[entry.grid].grid.label if entry.source in (METHOD_SEED, DATASET_SEED) else ""
     )
 
@@ -69,7 +72,7 @@ def _build_record(
     grid = tables[entry.grid].grid
     return {
         "setup": grid.label or None,
-        "cell": aggregate.cell_index.format_shared_options(entry.fingerprints) or None,
+        "cell": aggregate.cell_index.name_shared_options(entry.fingerprints) or None,
         "method": entry.method,
         "metric": grid.columns[entry.column].record_name,
         "seed_of": entry.source,

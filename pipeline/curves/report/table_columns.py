@@ -6,18 +6,19 @@ Whatever a reader sees below the main tables takes its words from here instead.
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
 from ...analysis.report.content import shorten_title
-from ..analysis.aggregate import CurvesAggregate
-from ..analysis.comparison_groups import GroupLabels
+from ..analysis.aggregate import TableAggregate
+from ..analysis.columns import GridCell, GridColumn
 from ..analysis.magnitudes import mark_magnitudes
-from ..analysis.metric_grid import GridCell, GridColumn, GridMethod
-from ..analysis.summaries import Summary
-from .metric_table import ARROWS, MetricTable
+from ..analysis.metric_grid import GridMethod
+from ..analysis.scored_rows import GroupLabels
+from .marks import ARROWS
+from .metric_table import MetricTable, build_metric_tables
 
 
 @dataclass(frozen=True, eq=False)
@@ -69,8 +70,9 @@ class TableColumn:
 
     def name_method(self, title: str) -> str:
         """Return the row's name for the title of a group. A single seed keeps its own name."""
+        order_ids = {frozenset([x.order_id]) for x in self.content.groups if x.name.title == title}
         for name, _, cell in self.rows:
-            if cell.summary["title"] == title:
+            if cell.name.title == title or cell.method in order_ids:
                 return name
         metrics = {summary["metric"] for summary in self.content.summaries}
         labels = [label for label in (*self.content.labels, *metrics) if label]
@@ -82,20 +84,30 @@ class TableColumn:
 
 
 class TableColumns:
-    """The columns with results in all main tables of a run, in the order of the report."""
+    """The columns with results in all main tables of a run, in the order of the report.
 
-    def __init__(self, aggregate: CurvesAggregate, tables: Iterable[MetricTable]):
-        self._aggregate = aggregate
-        self._columns = list_columns(tables)
+    Attributes:
+        tables: The main tables, by the stems of their files.
+    """
+
+    def __init__(self, aggregate: TableAggregate):
+        self.aggregate = aggregate
+        self.tables = build_metric_tables(aggregate)
+        self._columns = [
+            TableColumn(table, index)
+            for table in self.tables.values()
+            for index, column in enumerate(table.grid.columns)
+            if column.cells
+        ]
         # The one column of a metric without curves stands for both objectives.
         self._by_labels = {
             column.content.labels._replace(objective=column.content.objective or ""): column
             for column in self._columns
         }
-        self._summaries: dict[tuple[str, str | None], Summary] = {}
-        for summary in (group.summary for group in aggregate.groups):
-            self._summaries.setdefault((summary["fingerprint"], None), summary)
-            self._summaries[summary["fingerprint"], summary["objective"]] = summary
+        self._labels: dict[tuple[str, str | None], GroupLabels] = {}
+        for group in aggregate.scores.scored_rows.groups:
+            self._labels.setdefault((group.fingerprint, None), group.labels)
+            self._labels[group.fingerprint, group.objective] = group.labels
 
     def __iter__(self) -> Iterator[TableColumn]:
         return iter(self._columns)
@@ -107,12 +119,12 @@ class TableColumns:
 
     def find_group(self, fingerprint: str, objective: str | None = None) -> TableColumn:
         """Return the column of a group, or else the first column with its fingerprint."""
-        summaries = self._summaries
-        return self.find(summaries.get((fingerprint, objective)) or summaries[fingerprint, None])
+        labels = self._labels.get((fingerprint, objective)) or self._labels[fingerprint, None]
+        return self.find(labels._asdict())
 
     def name_method(self, fingerprint: str) -> str:
         """Return the name of the method that has produced the rows with a fingerprint."""
-        return self.find_group(fingerprint).name_method(self._aggregate.names[fingerprint].title)
+        return self.find_group(fingerprint).name_method(self.aggregate.names[fingerprint].title)
 
     def name_distinctly(self, fingerprints: Sequence[str]) -> list[str]:
         """Name some methods, with their metrics if a method of a table occurs under several."""
@@ -134,16 +146,6 @@ class TableColumns:
             else:
                 metrics.append([column])
         return metrics
-
-
-def list_columns(tables: Iterable[MetricTable]) -> list[TableColumn]:
-    """Return the columns that have results."""
-    return [
-        TableColumn(table, index)
-        for table in tables
-        for index, column in enumerate(table.grid.columns)
-        if column.cells
-    ]
 
 
 def name_metric(columns: Sequence[TableColumn]) -> str:

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pyarrow.compute as pc
 
+from ...analysis.report.document import AnyBlock, Output, TableBlock, Text
 from ...analysis.report.file_names import slugify_distinctly
 from ...analysis.report.tables import (
     Table,
@@ -15,48 +16,55 @@ from ...analysis.report.tables import (
     format_number,
     format_summary_mean,
 )
+from ...core.system.counts import join_words
 from ...studies.base.titles import LABEL_HEADINGS, find_varying_labels
 from ..analysis.aggregate import CurvesAggregate
-from ..analysis.best_method import format_more_images
-from ..analysis.comparison_groups import GroupLabels
 from ..analysis.comparisons import Row
 from ..analysis.curve_readout import AREA_BUDGETS_PERCENT, SMALL_AREA_PERCENT
-from ..analysis.curve_sums import HIGHEST_COLUMNS, REMOVAL_COLUMNS
+from ..analysis.curve_sums import AUC_NAMES, HIGHEST_COLUMNS, REMOVAL_COLUMNS
 from ..analysis.magnitudes import build_magnitudes_note, mark_magnitudes
+from ..analysis.scored_rows import GroupLabels
 from ..analysis.summaries import Summary
-from .cells import name_measure
-from .differences import build_difference_table
-from .interactions import build_interaction_table
+from .best_method import format_more_images
 from .table_columns import TableColumns, name_metric
-from .views import ResultViews
 
 _BuildTable = Callable[[CurvesAggregate, Sequence[Summary]], Table | None]
 
 MORE_IMAGES_NOTE = "The numbers of more images assume that the true difference is the measured one."
 
 
-def build_further_tables(views: ResultViews) -> dict[str, Table]:
-    """Build the tables that `<out>/tables` has beside the main tables, by their file stems."""
-    aggregate = views.aggregate
-    all_summaries = [group.summary for group in aggregate.groups]
-    interactions = build_interaction_table(aggregate, views.findings)
-    optional_tables = {
-        "highest_confidence": build_confidence_table(aggregate, all_summaries),
-        "changes": build_changes_table(aggregate, all_summaries),
+def build_further_blocks(aggregate: CurvesAggregate, taken: Iterable[str]) -> dict[str, AnyBlock]:
+    """Build the remaining files of `<out>/tables`. A paper's table avoids the `taken` stems."""
+    summaries = [group.summary for group in aggregate.groups]
+    tables = {
+        "highest_confidence": build_confidence_table(aggregate, summaries),
+        "changes": build_changes_table(aggregate, summaries),
         "comparisons": build_comparison_table(aggregate),
-        "interactions": interactions if interactions.rows else None,
-        "differences": build_difference_table(aggregate) if aggregate.contrasts else None,
     }
-    tables = {name: table for name, table in optional_tables.items() if table}
-    tables |= views.masking_tables
+    blocks: dict[str, AnyBlock] = {
+        x: TableBlock(table, Output.FILES) for x, table in tables.items() if table
+    }
     titles_without_source = (table.title.partition(";")[0] for table in aggregate.paper_tables)
-    names = slugify_distinctly(titles_without_source, taken=tables)
-    return tables | dict(zip(names, aggregate.paper_tables, strict=True))
+    stems = slugify_distinctly(titles_without_source, taken=[*taken, *blocks])
+    for stem, table in zip(stems, aggregate.paper_tables, strict=True):
+        blocks[stem] = TableBlock(table, Output.FILES)
+    if stems:
+        files = join_words([f"tables/{stem}.txt" for stem in stems])
+        blocks["papers"] = Text(
+            f"The results in the layout of the paper are in {files}.", Output.TERMINAL
+        )
+    return blocks
+
+
+def _name_measure(summary: Summary) -> str:
+    """Name the value of a row of summary.parquet, as in `AUC over patches`."""
+    name = AUC_NAMES.get(summary["measure"]) or summary["measure"]
+    return f"{name} over {over}" if (over := summary.get("scored_over")) else name
 
 
 def list_marked_measures(aggregate: CurvesAggregate, summaries: Iterable[Summary]) -> str:
     """Build the note on those measures of some summaries that read magnitudes, if any do."""
-    return build_magnitudes_note(aggregate.styles, ((name_measure(x), x) for x in summaries))
+    return build_magnitudes_note(aggregate.styles, ((_name_measure(x), x) for x in summaries))
 
 
 def list_marked_curves(aggregate: CurvesAggregate) -> str:
@@ -202,7 +210,7 @@ def _format_comparison(comparison: Row, labels: Sequence[str]) -> list[str]:
         format_interval(comparison, "difference", "+.3f"),
         f"{comparison['better']}/{comparison['worse']}",
         format_number(comparison["cohens_dz"], "+.2f"),
-        format_more_images(comparison["more_images"], comparison["n"]),
+        format_more_images(comparison),
         str(comparison["n"]),
     ]
 

@@ -10,10 +10,12 @@ from ...analysis.report.grid import Grid, Plot, Series
 from ...analysis.report.method_styles import MARKERS
 from ...runtime.sweep.cell_names import name_cells
 from ..analysis.aggregate import CurvesAggregate, TableAggregate
-from ..analysis.cells import Cell, MetricRankings, Ranking
+from ..analysis.cell_rankings import CellRanking
+from ..analysis.cells import Cell, MetricRankings
 from ..analysis.magnitudes import MAGNITUDES_MARK, mark_magnitudes
-from .cells import ARROWS, OPTIMISED_MARK, OPTIMISED_NOTE, name_metric
+from .cells import name_metric
 from .details import list_orders
+from .marks import ARROWS, OPTIMISED_MARK, OPTIMISED_NOTE
 from .metric_table import MetricTable
 
 MIN_METHODS_FOR_COSTS = 3
@@ -55,7 +57,7 @@ def build_parameter_grids(
         for (option, context), cells in _group_cells(metric.cells).items():
             for ranking in metric.rankings:
                 scored = {x: cell for x, cell in cells.items() if cell.name in ranking.results}
-                if series := list(_iter_lines(aggregate, metric, ranking, scored, styles, only)):
+                if series := list(_iter_lines(aggregate, ranking, scored, styles, only)):
                     title = _name_plot(
                         aggregate, metric, ranking, next(iter(scored.values())), series
                     )
@@ -99,8 +101,7 @@ def _parse_number(text: str) -> float:
 
 def _iter_lines(
     aggregate: CurvesAggregate,
-    metric: MetricRankings,
-    ranking: Ranking,
+    ranking: CellRanking,
     cells: Mapping[float, Cell],
     styles: _PointStyles,
     only: Collection[str],
@@ -110,10 +111,6 @@ def _iter_lines(
     The line is dashed if the swept number does not concern its method.
     """
     is_folded = any(grid.controls for grid in aggregate.metric_grids)
-    columns = [x for x in metric.columns if x.labels.objective == ranking.objective]
-    optimised = {
-        y for c in columns for x in c.cells.values() if x.is_optimised for y in x.fingerprints
-    }
     for title in ranking.methods:
         method, name = title.partition(", ")[0], aggregate.styles.format_title(title)
         found = ((x, ranking.results[cell.name].get(title)) for x, cell in cells.items())
@@ -126,7 +123,8 @@ def _iter_lines(
             continue
         values = zip(*((y.mean, y.low, y.high) for y in results.values()), strict=True)
         fingerprints = {y.fingerprints[0] for y in results.values()}
-        mark, style = OPTIMISED_MARK * bool(fingerprints & optimised), styles.choose(method, name)
+        mark = OPTIMISED_MARK * any(x.is_optimised for x in results.values())
+        style = styles.choose(method, name)
         if len(fingerprints) == 1 < len(results):
             style |= {"marker": "", "linestyle": "--"}
         kind = "points" if style["marker"] else "line"
@@ -136,17 +134,15 @@ def _iter_lines(
 def _name_plot(
     aggregate: CurvesAggregate,
     metric: MetricRankings,
-    ranking: Ranking,
+    ranking: CellRanking,
     cell: Cell,
     series: Sequence[Series],
 ) -> str:
     """Return the heading of the main table's column."""
-    own = cell.fingerprints
-    title = f"{ranking.objective} " * metric.has_curve + name_metric(aggregate, own).strip('"')
-    title += max(x.mark for x in series) + ARROWS[cell.groups[ranking.objective].sign]
-    return title + mark_magnitudes(
-        x.summary for x in aggregate.groups if x.summary["fingerprint"] in own
-    )
+    column = ranking.columns[cell.name]
+    title = f"{ranking.objective} " * metric.has_curve + name_metric(aggregate, metric).strip('"')
+    marks = max(x.mark for x in series) + ARROWS[column.sign] + mark_magnitudes(column.summaries)
+    return title + marks
 
 
 def build_cost_grids(

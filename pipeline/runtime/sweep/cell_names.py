@@ -15,14 +15,20 @@ _SEPARATOR = re.compile(r"[/_-]|\.(?!\d)")
 
 
 def name_cells(cells: Sequence[Mapping[str, str]]) -> list[str]:
-    """Name each cell by its options, as in `vit_tiny, grid=7`. A number keeps its setting."""
+    """Name each cell by its options, as in `vit_tiny, grid=7`."""
+    names = name_values(cells)
+    return [", ".join(names[item] for item in cell.items()) for cell in cells]
+
+
+def name_values(cells: Sequence[Mapping[str, str]]) -> dict[tuple[str, str], str]:
+    """Give a short name to each option and value of some cells. A number keeps its setting."""
     names: dict[tuple[str, str], str] = {}
     for option in dict.fromkeys(option for cell in cells for option in cell):
         values = list(dict.fromkeys(cell[option] for cell in cells if option in cell))
         for value, name in zip(values, _shorten_values(option, values), strict=True):
             setting = option.lstrip("+").rpartition(".")[2]
             names[option, value] = f"{setting}={name}" if _PLAIN_VALUE.fullmatch(value) else name
-    return [", ".join(names[item] for item in cell.items()) for cell in cells]
+    return names
 
 
 def _shorten_values(option: str, values: Sequence[str]) -> list[str]:

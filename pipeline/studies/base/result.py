@@ -48,7 +48,7 @@ class Result:
     draws: tuple[str, ...] = ()
     uses_gradients: bool = False
     own_settings: Settings = field(default_factory=dict, hash=False)
-    directions: Mapping[str, bool] = field(default_factory=dict, hash=False)
+    directions: Mapping[str, bool | None] = field(default_factory=dict, hash=False)
     metadata: Settings = field(default_factory=dict, hash=False)
     version: RowVersion | None = field(default=None, hash=False)
 

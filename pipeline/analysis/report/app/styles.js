@@ -30,10 +30,3 @@ export const getChoiceName = (title) => stylesByTitle.get(title)?.choice ?? getD
 
 /** Return the colour of the method with this title in the current theme. */
 export const getColour = (title) => adaptToTheme(stylesByTitle.get(title)?.colour ?? pageData.colours[0]);
-
-/** Give the bar in a table row the colour of the row's `data-method`, in either theme. */
-export function applyBarColour(row) {
-  const update = () => row.style.setProperty("--bar", getColour(row.dataset.method));
-  document.addEventListener("theme", update);
-  update();
-}

@@ -1,0 +1,80 @@
+"""Say how many players are enough for the model's decision, and how many each method needs."""
+
+from ...analysis.report.document import Output, TableBlock
+from ...core.system.counts import format_count
+from ..analysis.aggregate import CurvesAggregate
+from ..analysis.columns import GridColumn
+from ..analysis.sufficiency import Sufficiency
+from .marks import ARROWS, MarkedValue, build_marked_table, explain_missing_marks
+from .metric_table import MetricTable
+from .table_columns import TableColumns
+
+CAPTION = (
+    "The mean number of steps until the explained class becomes the prediction in insertion, or "
+    "stops being it in deletion. A column covers the images on which all its methods get there."
+)
+
+
+def build_step_blocks(aggregate: CurvesAggregate, columns: TableColumns) -> dict[str, TableBlock]:
+    """Build a table for each main table that has curves. `steps_2` belongs to `results_2`."""
+    blocks = {}
+    for stem, table in columns.tables.items():
+        titles = zip(table.grid.columns, table.titles, strict=True)
+        if steps := {
+            index: (title.replace(" AUC", "", 1), aggregate.steps[column.labels])
+            for index, (column, title) in enumerate(titles)
+            if column.labels in aggregate.steps
+        }:
+            blocks[stem.replace("results", "steps")] = _build_block(table, steps)
+    return blocks
+
+
+def _build_block(table: MetricTable, steps: dict[int, tuple[str, GridColumn]]) -> TableBlock:
+    """`steps` has the title and the steps of some columns of the main table, by their indices."""
+    rows: list[list[str | MarkedValue]] = []
+    for method in table.grid.methods:
+        cells = [column.cells.get(method.cells[i].method) for i, (_, column) in steps.items()]
+        values = (MarkedValue(f"{x.mean:.1f}", x.mark, x.is_optimised) if x else "-" for x in cells)
+        rows += [[table.name_method(method), *values]] * any(cells)
+    counts = (max(column.ranking.scores.counts.values()) for _, column in steps.values())
+    heads = (f"steps needed, {title}{ARROWS[column.sign]}" for title, column in steps.values())
+    content = build_marked_table(
+        ["method", *heads],
+        [*rows, ["images", *map(str, counts)]],
+        ([CAPTION], explain_missing_marks(column for _, column in steps.values())),
+        ruled_rows=[len(rows)],
+    )
+    return TableBlock(content, Output.PAGE)
+
+
+def state_sufficiency(result: Sufficiency) -> str:
+    """Say in one clause how many players are enough, and at which probability."""
+    group = result.cell.groups[0]
+    answer = "answer" if group.settings.stored.answer else "decision"
+    if not result.n:
+        players = group.players_noun
+        return f"A blank image is enough for the model's {answer}, so no {players} explain it"
+    verb = "is" if result.players_needed == 1 else "are"
+    return (
+        f"{result.players_needed:g} of {result.n_players} {group.players_noun} {verb} enough for "
+        f"the model's {answer}, with a probability of {result.probability:.2f}"
+    )
+
+
+def explain_sufficiency(result: Sufficiency, columns: TableColumns) -> str:
+    """Say on which method, curve and images `state_sufficiency` rests."""
+    if not result.n:
+        return "Another masking may help, such as masking=black or masking=blur."
+    column = columns.find(result.cell.summary)
+    method = column.names[result.cell.fingerprints[0]]
+    text = (
+        f"These are the medians of {format_count(result.n, 'images')} in the order of {method}, on "
+        f'the curve of "{column.add_setup(column.title)}". The whole image gives a probability of '
+        f"{result.whole_probability:.2f}."
+    )
+    if result.n_blank:
+        text += (
+            f" For {format_count(result.n_blank, 'images')}, a blank image already gives the same "
+            "result. Such images are not counted; another masking may explain them."
+        )
+    return text
