@@ -15,7 +15,6 @@ from itertools import combinations, product
 
 import numpy as np
 
-from pixel_quorum.analysis.report import GroupName
 from pixel_quorum.analysis.report.tables import format_text_table
 from pixel_quorum.analysis.statistics.decision import decide_from_gains
 from pixel_quorum.analysis.statistics.intervals import (
@@ -24,12 +23,10 @@ from pixel_quorum.analysis.statistics.intervals import (
     estimate_mean,
 )
 from pixel_quorum.analysis.statistics.paired import compare_paired
-from pixel_quorum.curves.analysis.comparison_groups import (
-    ComparedMethod,
-    ComparisonGroup,
-    GroupLabels,
-)
-from pixel_quorum.curves.analysis.comparisons import compare_within_group
+from pixel_quorum.analysis.statistics.ranking import Ranking
+from pixel_quorum.analysis.statistics.score_array import ScoreArray
+from pixel_quorum.curves.analysis.columns import GridCell, GridColumn
+from pixel_quorum.curves.analysis.comparisons import compare_methods
 from pixel_quorum.reevaluation.verdicts import (
     MIN_IMAGES,
     DecisionRule,
@@ -124,7 +121,8 @@ def collect_claims(value_nM: np.ndarray, cluster_n: np.ndarray | None = None) ->
     unit_n = np.arange(n_images) if cluster_n is None else cluster_n
     # The bootstrap weights depend on the unit IDs, so each dataset gets its own IDs.
     unit_n = unit_n + int(1e6 * value_nM[0, 0])
-    result = compare_within_group(_build_comparison_group(value_nM, unit_n), AGGREGATION_OPTIONS)
+    unit_C, code_n = np.unique(unit_n.astype(np.uint64), return_inverse=True)
+    result = compare_methods([_build_column(value_nM, code_n)], unit_C, AGGREGATION_OPTIONS)
     claims = {
         "table": any(map(_claims_difference, result.comparisons)),
         "wins": any(row["chosen"] and row["verdict"] == "worse" for row in result.comparisons),
@@ -226,27 +224,15 @@ def tabulate_power(runs: int) -> TextTable:
     return ("difference / scale", *names), rows
 
 
-def _build_comparison_group(value_nM: np.ndarray, cluster_n: np.ndarray) -> ComparisonGroup:
+def _build_column(value_nM: np.ndarray, cluster_n: np.ndarray) -> GridColumn:
     """Wrap synthetic AUCs in the object that the aggregation builds from the rows of a run."""
-    names = [f"m{i}" for i in range(value_nM.shape[1])]
-    return ComparisonGroup(
-        labels=GroupLabels(),
-        members=[
-            ComparedMethod(
-                name=GroupName(method=name, variant="", model="-"),
-                label=name,
-                fingerprints=(name,),
-                own_masking=False,
-            )
-            for name in names
-        ],
-        value_nM=value_nM,
-        mean_M=value_nM.mean(0),
-        image_n=np.arange(len(value_nM)),
-        cluster_n=cluster_n,
-        unit_n=cluster_n.astype(np.uint64),
-        seeds_sd=[float("nan")] * len(names),
-        sign=1,
+    values = {frozenset([f"m{index}"]): value_n for index, value_n in enumerate(value_nM.T)}
+    scores = ScoreArray.from_values(values, cluster_n)
+    return GridColumn(
+        metric="regions",
+        heading="AUC",
+        cells={x: GridCell(method=x, fingerprints=list(x), mean=scores.means[x]) for x in values},
+        ranking=Ranking(scores=scores, sign=1, confidence=CONFIDENCE),
     )
 
 

@@ -81,6 +81,7 @@ def summarize_curves(
     extra_files[STYLES_FILE_STEM] = aggregate.styles.to_table()
     rows_by_file = vars(aggregate.comparisons) | {"interactions": aggregate.interaction_shares}
     rows_by_file |= {"edits": aggregate.edits, "extremes": list_extremes(columns)}
+    rows_by_file |= {"by_attribute": aggregate.by_attribute}
     for name, rows in rows_by_file.items():
         extra_files[name] = build_typed_table(rows) if rows else None
     return StudySummary(

@@ -82,6 +82,8 @@ def print_cells(results: SweepResult) -> None:
     if results.cells:
         print(f"\n{results.format_table()}\n\n{total.row_counts}")
     print_failed_rows(total)
+    for failure in results.describe_failures():
+        print(f"error: {failure}")
     successful_cells = [result.cell for result in results.cells if result.failure is None]
     for out in dict.fromkeys(cell.settings["out"] for cell in successful_cells):
         _print_next_command(out)

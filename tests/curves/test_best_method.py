@@ -3,8 +3,9 @@
 import numpy as np
 import pytest
 
-from pixel_quorum.curves.analysis import best_method
 from pixel_quorum.curves.analysis.aggregate import aggregate_curves
+from pixel_quorum.curves.report import best_method
+from pixel_quorum.curves.report.table_columns import TableColumns
 from pixel_quorum.studies.base import registry
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
@@ -33,7 +34,8 @@ def aggregate_run(run, **options):
 
 
 def find_best_methods(run, **options) -> list[best_method.BestMethod]:
-    return aggregate_run(run, **options).verdicts
+    aggregate = aggregate_run(run, **options)
+    return best_method.find_best_methods(aggregate, TableColumns(aggregate))
 
 
 def read_marks(run) -> dict[str, str]:
@@ -46,15 +48,11 @@ def test_small_consistent_lead_wins_despite_overlapping_intervals(tmp_path):
     spread = np.linspace(0.1, 0.9, 20)
     run = write_run(tmp_path, {"a": list(spread), "b": list(spread - 0.02), "c": list(spread / 2)})
     (best,) = find_best_methods(run)
-    assert (best.title, best.rivals[0].n, best.tied_rivals) == (
-        "a",
-        20,
-        [],
-    )
+    assert best.name == "a" and not any(rival.is_tied for rival in best.rivals)
     assert aggregate_run(run).comparisons.standings[0]["probability_best"] >= 0.999
     nearest, far = best.rivals
-    assert nearest.title == "b" and nearest.n_worse == far.n_worse == 20
-    assert (nearest.low, nearest.difference, nearest.high) == pytest.approx((0.02,) * 3)
+    assert nearest.name == "b" and nearest.row["worse"] == far.row["worse"] == far.row["n"] == 20
+    assert nearest.lead == "0.020 [0.020, 0.020]"
     assert read_marks(run) == {"a": "best"}
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
     html = study.build_section(0).html
@@ -67,8 +65,9 @@ def test_insignificant_lead_is_reported_as_a_tie(tmp_path):
     noise = rng.normal(0, 0.1, (2, 30))
     run = write_run(tmp_path, {"a": list(0.5 + noise[0]), "b": list(0.5 + noise[1])})
     (best,) = find_best_methods(run)
-    (rival,) = best.tied_rivals
-    assert rival.low <= 0 <= rival.high and read_marks(run)[rival.title] == "tie"
+    (rival,) = best.rivals
+    assert rival.row["difference_low"] <= 0 <= rival.row["difference_high"]
+    assert rival.is_tied and read_marks(run)[rival.name] == "tie"
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
     html = study.build_section(0).html
     assert "cannot be told apart from" in html and html.count("<td><u>") == 1
@@ -85,7 +84,7 @@ def test_more_images_are_conditional_and_never_a_large_multiple_of_those_seen(
     (stored,) = study.extra_files["comparisons"]["more_images"].to_pylist()
     assert 8 + stored == pytest.approx((2.8 * aucs.std(ddof=1) / lead) ** 2, rel=0.2)
     sentence = f"If the true lead is this large, about {shown} more images should settle it."
-    for text in (study.document.to_text(), study.build_section(0).html):
+    for text in (study.document.texts["verdict/insertion AUC"], study.build_section(0).html):
         assert (sentence in text) == ("should settle it" in text) == (shown != "-")
         assert f"{stored:,}" not in text or shown != "-"
     assert study.document.tables["comparisons"].rows[1][-2] == shown
@@ -93,7 +92,7 @@ def test_more_images_are_conditional_and_never_a_large_multiple_of_those_seen(
 
 def test_too_few_images_promise_no_number_that_would_settle_it(tmp_path):
     (best,) = find_best_methods(write_run(tmp_path, {"a": [0.8, 0.7, 0.9], "b": [0.3, 0.4, 0.2]}))
-    assert "3 images are too few" in best.text and "settle" not in best.text
+    assert "3 images are too few" in best.conclusion and "settle" not in best.details
 
 
 def test_win_over_control_is_reported_when_methods_tie(tmp_path):
@@ -107,13 +106,13 @@ def test_win_over_control_is_reported_when_methods_tie(tmp_path):
 
 def test_lowest_deletion_auc_is_best(tmp_path):
     (best,) = find_best_methods(write_run(tmp_path, {"a": [0.5] * 4, "b": [0.2] * 4}, "deletion"))
-    assert best.title == "b" and best.rivals[0].difference == pytest.approx(0.3)
+    assert best.name == "b" and best.rivals[0].lead == "0.300"
 
 
 def test_methods_are_compared_on_the_images_that_both_have(tmp_path):
     run = write_run(tmp_path, {"a": [0.4] * 4, "b": [0.1, 0.1, 0.1, None]})
     ((rival,),) = [best.rivals for best in find_best_methods(run)]
-    assert rival.n == 3 and rival.difference == pytest.approx(0.3)
+    assert rival.row["n"] == 3 and rival.lead == "0.300"
 
 
 def test_report_and_table_agree_for_any_reference(tmp_path):
@@ -121,13 +120,14 @@ def test_report_and_table_agree_for_any_reference(tmp_path):
     aucs = {m: list(rng.normal(0.5 - 0.02 * i, 0.1, 9)) for i, m in enumerate("abc")}
     run = write_run(tmp_path, aucs)
     (best,) = find_best_methods(run)
-    assert (best,) == tuple(find_best_methods(run, against="c"))
+    assert [best.rivals] == [x.rivals for x in find_best_methods(run, against="c")]
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
     html, rival = study.build_section(0).html, best.rivals[0]
-    assert f"{rival.difference:.3f} [{rival.low:.3f}, {rival.high:.3f}]" in html
-    bounds = sorted((-rival.low, -rival.high))
-    comparisons = study.document.tables["comparisons"].to_text()
-    assert f"{-rival.difference:+.3f} [{bounds[0]:+.3f}, {bounds[1]:+.3f}]" in comparisons
+    mean, low, high = (rival.row[f"difference{end}"] for end in ("", "_low", "_high"))
+    assert f"{-mean:.3f} [{-high:.3f}, {-low:.3f}]" in html
+    assert (
+        f"{mean:+.3f} [{low:+.3f}, {high:+.3f}]" in study.document.tables["comparisons"].to_text()
+    )
 
 
 @pytest.mark.parametrize(
@@ -149,7 +149,7 @@ def test_rows_that_explain_different_things_are_no_rivals(tmp_path, config, prep
         parts.append((rows, metadata))
     run = write_parts(tmp_path, *parts)
     assert read_marks(run) == {"a1": "best", "b1": "tie", "b2": "best", "a2": "tie"}
-    assert find_best_methods(run)[1].group_label == label
+    assert find_best_methods(run)[1].column.setup == label
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
     tables = [study.document.tables[name].for_paper for name in ("results", "results_2")]
     best_means = [x.rows[row][column][:5] for x in tables for row, column in x.bold_cells]
@@ -166,7 +166,7 @@ def test_single_method_has_no_verdict(tmp_path):
 def test_equal_means_are_reported_without_a_lead(tmp_path):
     run = write_run(tmp_path, {"a": [1.0] * 8, "b": [1.0] * 8, "c": [0.5] * 8})
     (best,) = find_best_methods(run)
-    assert best.text == "insertion, 8 images: a is no better than b on these images"
+    assert best.outcome == "is no better than b on these images"
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
     assert "the next best" not in study.build_section(0).html
     assert "-0.000" not in study.document.to_text() + study.document.tables["comparisons"].to_text()
@@ -175,7 +175,7 @@ def test_equal_means_are_reported_without_a_lead(tmp_path):
 def test_method_that_always_fails_does_not_block_the_verdict(tmp_path):
     run = write_run(tmp_path, {"a": [0.5] * 8, "b": [0.4] * 8, "c": [None] * 8})
     (best,) = find_best_methods(run)
-    assert (best.title, best.outcome, best.rivals[0].n) == ("a", "is better than b", 8)
+    assert (best.name, best.outcome, best.rivals[0].row["n"]) == ("a", "is better than b", 8)
 
 
 def test_interval_of_a_proportion_is_clipped_at_one(tmp_path):
@@ -193,9 +193,8 @@ def test_tiny_significant_difference_gets_enough_decimals(tmp_path):
     spread = np.linspace(0.1, 0.9, 20)
     run = write_run(tmp_path, {"a": list(spread), "b": list(spread - 2e-5)})
     (best,) = find_best_methods(run)
-    assert best.text.endswith(
-        "a is better than b; ahead of b, the next best, by 0.00002 [0.00002, 0.00002]"
-    )
+    assert best.outcome == "is better than b"
+    assert best.details == "It is ahead of b, the next best, by 0.00002 [0.00002, 0.00002]."
 
 
 @pytest.mark.parametrize(

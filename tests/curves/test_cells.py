@@ -5,11 +5,10 @@ import math
 import pytest
 
 from pixel_quorum.curves.analysis.aggregate import aggregate_curves
-from pixel_quorum.curves.report.cells import format_sweep
-from pixel_quorum.curves.report.views import build_views
 from pixel_quorum.runtime.sweep import CellRecord
 from pixel_quorum.runtime.sweep.cell_names import name_cells
 from pixel_quorum.studies.base import AggregationOptions
+from tests.support.documents import build_curves_document
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 RANDOM = {"_target_": "pixel_quorum.attribution.methods.random.Random", "seed": 0}
@@ -28,10 +27,6 @@ def make_cell(model, aucs, *, n=12, options=None, change=lambda image: {}, **col
     return parts, CellRecord(options or {"model": model}, fingerprints)
 
 
-def build_sweep_views(aggregate):
-    return build_views(aggregate).sweeps
-
-
 def aggregate_cells(out, *cells):
     run = write_parts(out, *(part for parts, _ in cells for part in parts))
     options = AggregationOptions(resamples=2, grid=2, cells=[record for _, record in cells])
@@ -41,9 +36,9 @@ def aggregate_cells(out, *cells):
 @pytest.mark.parametrize(
     ("second", "n", "sentence"),
     [
-        ({"x": 0.3, "y": 0.2}, 12, "holds in all cells. All 2 gaps"),
-        ({"x": 0.3, "y": 0.2}, 3, "holds in all cells. 1 of the 2 gaps"),
-        ({"x": 0.3, "y": 0.2, "z": 0.1}, 12, "holds as far as the cells have the same methods"),
+        ({"x": 0.3, "y": 0.2}, 12, "holds in all cells, and every gap is significant"),
+        ({"x": 0.3, "y": 0.2}, 3, "holds in all cells, but not every gap is significant"),
+        ({"x": 0.3, "y": 0.2, "z": 0.1}, 12, "holds as far as the cells rank the same methods"),
         (
             {"x": 0.2, "y": 0.3},
             12,
@@ -54,14 +49,14 @@ def aggregate_cells(out, *cells):
 )
 def test_the_ranking_is_compared_between_cells(tmp_path, second, n, sentence):
     cells = make_cell("a", {"x": 0.8, "y": 0.6}), make_cell("b", second, n=n)
-    (paragraph,) = build_sweep_views(aggregate_cells(tmp_path, *cells))["cells"].paragraphs
-    assert sentence in paragraph
+    texts = build_curves_document(aggregate_cells(tmp_path, *cells)).texts
+    assert sentence in texts["cells/verdict"] + texts.get("cells/reversals", "")
 
 
 def test_methods_are_ranked_within_a_cell_in_the_direction_of_the_objective(tmp_path):
     aucs = {"a": {"x": 0.8, "y": 0.6}, "b": {"x": 0.3, "y": 0.2}}
     cells = [make_cell(model, aucs[model], objective="deletion") for model in aucs]
-    table = build_sweep_views(aggregate_cells(tmp_path, *cells))["cells"].table
+    table = build_curves_document(aggregate_cells(tmp_path, *cells)).tables["cells"]
     assert table.rows == [
         ["y", "deletion ↓", "0.600*†", "0.200*†", "1.00"],
         ["x", "deletion ↓", "0.800†", "0.300†", "2.00"],
@@ -84,7 +79,7 @@ def test_models_are_compared_on_the_images_that_they_predict_alike(tmp_path):
     )
     (comparison,) = aggregate.model_comparisons
     assert (comparison.left_out, comparison.n_images, comparison.n_alike) == (["stopped"], 12, 10)
-    assert build_sweep_views(aggregate)["models"].table.rows == [
+    assert build_curves_document(aggregate).tables["models"].rows == [
         ["x", "lead over random", "10", "0.200", "+0.300 [+0.300, +0.300]"],
         ["Random", "patches needed", "9", "2.0", "+1.0 [+1.0, +1.0]"],
         ["x", "patches needed", "9", "2.0", "+1.0 [+1.0, +1.0]"],
@@ -107,8 +102,9 @@ def test_models_are_compared_by_the_trimmed_means_of_their_savings(tmp_path):
 
 def test_models_that_never_agree_get_a_sentence_instead_of_differences(tmp_path):
     cells = make_cell("a", {"x": 0.5}), make_cell("b", {"x": 0.5}, prediction=0, target=0)
-    view = build_sweep_views(aggregate_cells(tmp_path, *cells))["models"]
-    assert not view.table.rows and view.paragraphs[0].startswith("No image is predicted alike")
+    document = build_curves_document(aggregate_cells(tmp_path, *cells))
+    assert "models" not in document
+    assert document.texts["models/verdict"].startswith("No image is predicted alike")
 
 
 def test_swept_methods_share_a_column_but_sweeps_of_other_models_do_not(tmp_path):
@@ -116,7 +112,7 @@ def test_swept_methods_share_a_column_but_sweeps_of_other_models_do_not(tmp_path
         make_cell(model, {method: 0.5}, n=1, options={"masking": "zero", "methods": f"[{method}]"})
         for model, method in ("ax", "ay", "bz")
     ]
-    (ranking,) = aggregate_cells(tmp_path, *cells).cell_rankings
+    (ranking,) = aggregate_cells(tmp_path, *cells).metric_rankings[0].rankings
     methods = {name: list(results) for name, results in ranking.results.items()}
     assert methods == {"a, zero": ["x", "y"], "b, zero": ["z"]}
 
@@ -124,17 +120,17 @@ def test_swept_methods_share_a_column_but_sweeps_of_other_models_do_not(tmp_path
 def test_cells_with_the_same_rows_are_not_shown_as_agreeing(tmp_path):
     parts, record = make_cell("a", {"x": 0.5, "y": 0.4}, options={"dataset.split": "val"})
     twin = CellRecord({"dataset.split": "test"}, record.fingerprints)
-    view = build_sweep_views(aggregate_cells(tmp_path, (parts, record), ([], twin)))["cells"]
-    (paragraph,) = view.paragraphs
-    assert view.table.heads[2:] == ["val + test"] and "share their rows" in paragraph
+    document = build_curves_document(aggregate_cells(tmp_path, (parts, record), ([], twin)))
+    (paragraph,) = document.texts["cells/verdict"].splitlines()
+    assert document.tables["cells"].heads[2:] == ["val + test"] and "share their rows" in paragraph
 
 
 def test_a_wide_table_continues_below(tmp_path):
     names = [f"long_model_no_{number}" for number in range(6)]
     aggregate = aggregate_cells(tmp_path, *(make_cell(name, {"x": 0.5}, n=1) for name in names))
-    table, *others = format_sweep(build_sweep_views(aggregate).values())
-    assert all(table.count(name) == 1 for name in names)
-    assert max(map(len, "\n".join([table, *others]).splitlines())) <= 100
+    text = build_curves_document(aggregate).to_text()
+    assert all(text.count(name) == 1 for name in names)
+    assert max(map(len, text.splitlines())) <= 100
 
 
 @pytest.mark.parametrize(
@@ -163,11 +159,11 @@ def fail_on(*images):
 def test_a_note_names_the_method_and_only_the_cells_that_it_is_about(tmp_path):
     cells = [make_cell(model, {"x": 0.5}, change=fail_on(0, 1)) for model in "ab"]
     cells += [make_cell("c", {"x": 0.5}), make_cell("d", {"x": 0.5}, change=fail_on(*range(12)))]
-    notes = build_sweep_views(aggregate_cells(tmp_path, *cells))["notes"].paragraphs
+    notes = build_curves_document(aggregate_cells(tmp_path, *cells)).texts["notes"].splitlines()
     partial, total = (note for note in notes if "failed" in note)
     assert partial.startswith("x, for ")
-    assert "in the cells model=a; model=b: It has failed on 2 of 12 images. Too dark" in partial
-    assert "in the cell model=d: It has failed on 12 of 12 images" in total
+    assert "(a; b): It has failed on 2 of 12 images. Too dark" in partial
+    assert "(d): It has failed on 12 of 12 images" in total
 
 
 def make_seed(method, seed, aucs, change=lambda image: {}):
@@ -186,8 +182,8 @@ def test_the_deviation_between_seeds_covers_only_their_common_images(tmp_path):
         make_seed("random_2", 2, [0.1, 0.5, 0.7]),
     ]
     options = AggregationOptions(resamples=2, grid=2)
-    views = build_views(aggregate_curves(write_parts(tmp_path, *seeds), options))
-    (row,) = views.supplements["seeds"].table.rows
+    document = build_curves_document(aggregate_curves(write_parts(tmp_path, *seeds), options))
+    (row,) = document.tables["seeds"].rows
     assert row[1:] == ["Random (3 seeds)", "3", "2", "0.400", "0.200"]
 
 
@@ -199,7 +195,7 @@ def test_cells_that_differ_in_the_seed_of_a_masking_get_a_deviation(tmp_path):
         rows = [make_curve_row(f"{i:02}", name, "x", **columns) for i in range(3)]
         record = CellRecord({"masking.seed": str(seed)}, {"x": name})
         cells.append(([(rows, make_provenance(name, "x"))], record))
-    (row,) = build_views(aggregate_cells(tmp_path, *cells)).supplements["seeds"].table.rows
+    (row,) = build_curves_document(aggregate_cells(tmp_path, *cells)).tables["seeds"].rows
     assert row[1:] == ["x", "3 of masking.seed", "3", "0.300", "0.200"]
 
 

@@ -7,7 +7,8 @@ import numpy as np
 import pytest
 
 from pixel_quorum import load_comparison
-from pixel_quorum.curves.analysis.control_tests import compare_with_controls
+from pixel_quorum.analysis.statistics.ranking import Ranking
+from pixel_quorum.analysis.statistics.score_array import ScoreArray
 from tests.support import paper
 
 CODE = """
@@ -24,6 +25,14 @@ roughness.more_is_better = False
 """
 
 
+def compare_with_controls(value_nM, control_nC):
+    values = dict(enumerate([*value_nM.T, *control_nC.T]))
+    methods, controls = np.split(list(values), [value_nM.shape[1]])
+    scores = ScoreArray.from_values(values, np.arange(len(value_nM)))
+    ranking = Ranking(scores=scores, sign=1, confidence=0.95, controls=controls.tolist())
+    return list(map(ranking.wins_over_controls.get, methods))
+
+
 @pytest.mark.parametrize("n_images", [20, 100])
 @pytest.mark.parametrize("kind", ["normal", "binary", "skewed"])
 def test_equal_of_the_best_control_rarely_beats_them(kind, n_images):
@@ -35,7 +44,7 @@ def test_equal_of_the_best_control_rarely_beats_them(kind, n_images):
             "skewed": lambda: (1 - rng.exponential(0.2, n_images), rng.normal(0.8, 0.02, n_images)),
         }[kind]()
         control_nC = np.stack([best_n - 1, best_n], 1)
-        (wins,) = compare_with_controls(method_n[:, None], control_nC, np.arange(n_images), 0.95)
+        (wins,) = compare_with_controls(method_n[:, None], control_nC)
         n_wins += wins
     assert n_wins / n_sets <= 0.05
 
@@ -43,7 +52,7 @@ def test_equal_of_the_best_control_rarely_beats_them(kind, n_images):
 def test_method_must_beat_each_control_on_enough_images():
     value_nM = np.random.default_rng(0).normal([3, 1, 3, 0, 2], 0.1, (30, 5))
     value_nM[4:, 2] = np.nan
-    wins = compare_with_controls(value_nM[:, :3], value_nM[:, 3:], np.arange(30), 0.95)
+    wins = compare_with_controls(value_nM[:, :3], value_nM[:, 3:])
     assert wins == [True, False, None]
 
 

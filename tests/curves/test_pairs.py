@@ -12,13 +12,12 @@ from PIL import ImageColor
 from pixel_quorum.attribution.methods.pairs.details import PairDetails, StrongPair
 from pixel_quorum.curves.analysis.aggregate import aggregate_curves
 from pixel_quorum.curves.report import pair_links
-from pixel_quorum.curves.report.terminal import format_main_result
-from pixel_quorum.curves.report.views import build_views
 from pixel_quorum.runtime import tracking
 from pixel_quorum.runtime.sweep import CellRecord
 from pixel_quorum.studies.base import AggregationOptions
 from tests.support import pets
 from tests.support.commands import run_job_inline
+from tests.support.documents import build_curves_document
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 METHODS = {"pairs": {"_target_": "pixel_quorum.attribution.methods.banzhaf_pairs.BanzhafPairs"}}
@@ -72,9 +71,8 @@ def test_each_image_counts_once_and_only_for_the_model_that_found_its_pairs(tmp_
 def test_a_sweep_has_the_paired_differences_of_its_models(tmp_path):
     parts = make_part("a", "a", [0.1, 0.3] * 4), make_part("b", "b", [0.2, 0.4] * 4)
     cells = [CellRecord({"model": name}, {"pairs": name}) for name in "ab"]
-    text = " ".join(
-        format_main_result(build_views(aggregate(tmp_path, *parts, cells=cells))).split()
-    )
+    tables = build_curves_document(aggregate(tmp_path, *parts, cells=cells)).tables
+    text = " ".join(f"{tables['models'].to_text()} {tables['pairs'].to_text()}".split())
     assert "pairs add 8 20% +10% [+10%, +10%]" in text
     assert "pairs add 20% [11%, 29%] 30% [21%, 39%]" in text
 

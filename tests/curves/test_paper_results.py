@@ -9,9 +9,9 @@ from pixel_quorum.api import MethodComparison
 from pixel_quorum.curves.analysis.aggregate import aggregate_curves
 from pixel_quorum.curves.report import trade_offs
 from pixel_quorum.curves.report.metric_table import build_metric_tables
-from pixel_quorum.curves.report.views import build_views
 from pixel_quorum.runtime.sweep import CellRecord
 from pixel_quorum.studies.base import AggregationOptions
+from tests.support.documents import build_curves_document
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 
@@ -70,7 +70,7 @@ def test_the_columns_of_two_sweeps_keep_their_models(tmp_path):
         for i, model in enumerate("abb")
     ]
     cells = [CellRecord(own, {"x": str(i)}) for i, own in enumerate(options)]
-    table = build_views(aggregate(tmp_path, parts, cells, 2)).sweeps["cells"].table
+    table = build_curves_document(aggregate(tmp_path, parts, cells, 2)).tables["cells"]
     assert table.heads[2:] == ["a, grid=2‡", "b, grid=3‡", "b, grid=4‡"]
     assert table.rows[0][2:] == ["0.500"] * 3  # A single method has no rank.
 
@@ -104,7 +104,7 @@ def test_a_metric_on_which_all_methods_tie_agrees_with_nothing(tmp_path):
         make_part(name, name, {"insertion": [0.1 * i, 0.5], "deletion": [0.1, 0.3]})
         for i, name in enumerate("abc")
     ]
-    table = build_views(aggregate(tmp_path, parts)).agreement_tables["agreement"]
+    table = build_curves_document(aggregate(tmp_path, parts)).tables["agreement"]
     assert table.rows[1][1] == "-" and "all methods tie" in table.title
 
 

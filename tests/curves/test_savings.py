@@ -10,9 +10,9 @@ from pixel_quorum.analysis.statistics.trimmed_means import estimate_trimmed_mean
 from pixel_quorum.api import load_comparison
 from pixel_quorum.core.cell_record import CellRecord
 from pixel_quorum.curves.analysis.aggregate import aggregate_curves
-from pixel_quorum.curves.report.interactions import build_interaction_views
+from pixel_quorum.curves.report.interactions import build_interaction_views, name_findings
 from pixel_quorum.curves.report.savings_figure import draw_savings
-from pixel_quorum.curves.report.views import build_views
+from pixel_quorum.curves.report.table_columns import TableColumns
 from pixel_quorum.curves.rows import NEEDED_COLUMNS
 from pixel_quorum.curves.study import summarize_curves
 from pixel_quorum.inference.game import OBJECTIVES
@@ -166,18 +166,18 @@ def test_an_order_is_stated_once_and_not_for_a_model_that_has_not_searched(tmp_p
     other_model = make_part(pairs, "moved", model="other", order_model="timm")
     run = write_parts(tmp_path, make_part(pairs), other_curve, other_model)
     (summary,) = aggregate_curves(run, AggregationOptions(**OPTIONS)).savings
-    assert summary.fingerprint == "moxi"
+    assert summary.group.fingerprint == "moxi"
 
 
 def test_the_report_and_the_figure_count_the_images_by_their_savings(tmp_path):
     run = write_parts(tmp_path, make_part([(5, 5 + x) for x in (-2, 0, 0, 1, 2, 3, 4, 7, 40)]))
-    views = build_views(aggregate_curves(run, AggregationOptions(**OPTIONS)))
-    (view,) = build_interaction_views(views.aggregate, views.findings)
+    aggregate = aggregate_curves(run, AggregationOptions(**OPTIONS))
+    (view,) = build_interaction_views(aggregate, name_findings(aggregate, TableColumns(aggregate)))
     assert {name: count for name, count in view.bars.items() if count} == {
         **{"32 to 48 fewer": 1, "4 to 7 fewer": 2, "2 to 3 fewer": 2, "1 fewer": 1},
         **{"as many": 2, "2 to 3 more": 1},
     }
-    ((name, figure),) = draw_savings(views.aggregate, [], 6.0)
+    ((name, figure),) = draw_savings(aggregate, [], 6.0)
     bars = {round(x.get_center()[0]): x.get_height() for x in figure.axes[0].containers[0]}
     assert name == "interactions_moxi"
     assert {x: n for x, n in bars.items() if n} == {
@@ -190,7 +190,7 @@ def test_the_report_and_the_figure_count_the_images_by_their_savings(tmp_path):
         7: 1,
         40: 1,
     }
-    assert not list(draw_savings(views.aggregate, ["gradcam"], 6.0))
+    assert not list(draw_savings(aggregate, ["gradcam"], 6.0))
 
 
 def test_a_sweep_prints_the_saving_of_each_cell(tmp_path):

@@ -18,7 +18,7 @@ import pytest
 
 from pixel_quorum.core.storage import RunDir, open_rows
 from pixel_quorum.curves.analysis.aggregate import aggregate_curves
-from pixel_quorum.curves.report.metric_table import build_metric_tables, collect_metric_records
+from pixel_quorum.curves.report.metric_table import build_metric_tables
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import RunError
 from pixel_quorum.runtime.run.driver import Driver
@@ -137,7 +137,7 @@ def read_table(out):
     aggregate = aggregate_curves(
         open_rows(out, CURVES, "last"), AggregationOptions(resamples=20, grid=3)
     )
-    records = collect_metric_records(build_metric_tables(aggregate).values())
+    records = [x for table in build_metric_tables(aggregate).values() for x in table.list_records()]
     assert records
     labels = [[value for value in record.values() if isinstance(value, str)] for record in records]
     return {

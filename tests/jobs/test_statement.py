@@ -21,6 +21,7 @@ from pixel_quorum.api import compare_methods, explain, load_comparison
 from pixel_quorum.core.facts import GIVEN, Source, describe_input
 from pixel_quorum.core.storage import open_rows
 from pixel_quorum.curves.analysis.aggregate import aggregate_curves
+from pixel_quorum.curves.report.metric_table import build_metric_tables
 from pixel_quorum.curves.report.protocol import describe_protocol
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.curves.study import summarize_curves
@@ -239,7 +240,9 @@ def compute_protocol(changes: dict[str, object], out: str) -> str:
     words = [f"{name}={value}" for name, value in changes.items()]
     capture("run", "report=false", *kept, *words, "max_failed=1", f"out={out}")
     aggregate = aggregate_curves(open_rows(out, CURVES), AggregationOptions(resamples=10))
-    return "\n".join(describe_protocol(aggregate, grid) for grid in aggregate.metric_grids)
+    return "\n".join(
+        describe_protocol(aggregate, x) for x in build_metric_tables(aggregate).values()
+    )
 
 
 def check_protocols_differ(runs: list[dict[str, object]], name: str) -> None:
@@ -270,5 +273,5 @@ def test_each_option_of_the_statistics_changes_the_protocol(sound_output):
     for change in [{}, {"confidence": 0.9}, *({name: x} for name, x in changes.items())]:
         options = replace(AggregationOptions(resamples=10), **change)
         aggregate = aggregate_curves(open_rows("sound", CURVES), options)
-        protocols.add(describe_protocol(aggregate, aggregate.metric_grids[0]))
+        protocols.add(describe_protocol(aggregate, build_metric_tables(aggregate)["results"]))
     assert len(protocols) == len(changes) + 2

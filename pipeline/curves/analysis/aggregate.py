@@ -18,7 +18,7 @@ from .agreement import Agreement, measure_agreement
 from .cell_index import CellIndex
 from .cells import MetricRankings, add_unswept_models, rank_by_metric
 from .columns import ColumnBuilder, GridColumn
-from .comparisons import Comparisons, check_reference, compare_methods
+from .comparisons import Comparisons, check_reference, compare_methods, iter_attribute_rows
 from .curve_sums import CurveReadings, read_curves
 from .differences import Contrast, contrast_methods
 from .edits import Edit, compare_with_previous_versions
@@ -96,6 +96,7 @@ class CurvesAggregate(TableAggregate):
         groups: The summary of each group, sorted by labels and objective.
         pooled_groups: The same for each method with several seeds.
         paper_tables: The tables that the setting `table` describes.
+        by_attribute: Each group's mean for each value of the attribute `by`.
         steps: The columns of the main tables again, with the steps until the flip as their values.
         interaction_shares: The rows of interactions.parquet.
         pairs: The results of `banzhaf_pairs`, for each model and setting.
@@ -111,6 +112,7 @@ class CurvesAggregate(TableAggregate):
     subject: Subject
     paper_tables: list[Table]
     comparisons: Comparisons
+    by_attribute: list[Record]
     steps: Mapping[GroupLabels, GridColumn]
     sufficiency: list[Sufficiency]
     savings: list[SavingSummary]
@@ -189,7 +191,10 @@ def aggregate_curves(
         pooled_groups=pooled_groups,
         subject=Subject.from_rows(scored_rows, scored_rows.names, options.subset),
         paper_tables=build_paper_tables(groups, commands, table.styles),
-        comparisons=compare_methods(scored_rows, columns, image_groups, options),
+        comparisons=compare_methods(columns, scored_rows.unit_C, options),
+        by_attribute=[*iter_attribute_rows(scored_rows, image_groups, options)]
+        if image_groups
+        else [],
         steps={column.labels: column for column in steps if column.cells},
         sufficiency=sorted(filter(None, sufficiency), key=lambda x: -len(x.column.cells)),
         savings=savings.summaries,

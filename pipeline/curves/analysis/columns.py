@@ -38,11 +38,12 @@ class GridCell:
     """The result of one method under one metric. A cell without `groups` is a gap in its table.
 
     Attributes:
-        groups: Its rows, with one group for each pooled seed.
+        groups: Its rows, with one group for each pooled seed. `fingerprints` are theirs.
         name: The name of its group, or of its pool of seeds.
         label: A short name, by which the columns of a sweep's cells know the same method.
         summary: The row of summary.parquet. Pooled seeds have their common means in it.
         n_left_out: The number of successful images that its column does not cover.
+        seeds_sd: The sample standard deviation of the means of its seeds.
         beats_controls: Whether it is significantly better than all controls, or None if untested.
         is_weak: Whether its table has controls, and the method is not shown to beat them.
         reason: Why there is no value, or the most frequent error of the failed rows.
@@ -50,6 +51,7 @@ class GridCell:
 
     method: MethodId = frozenset()
     groups: Sequence[RowGroup] = ()
+    fingerprints: Sequence[str] = ()
     name: GroupName = field(default_factory=lambda: GroupName(method="", variant="", model=""))
     label: str = ""
     summary: Summary = field(default_factory=dict)
@@ -59,15 +61,11 @@ class GridCell:
     n: int = 0
     n_failed: int = 0
     n_left_out: int = 0
+    seeds_sd: float = math.nan
     mark: Mark | None = None
     beats_controls: bool | None = None
     is_weak: bool = False
     reason: str | None = None
-
-    @property
-    def fingerprints(self) -> list[str]:
-        """The fingerprint of its rows, or one for each of its pooled seeds."""
-        return [group.fingerprint for group in self.groups]
 
     @property
     def n_rows(self) -> int:
@@ -302,6 +300,7 @@ class ColumnBuilder:
         return GridCell(
             method=frozenset(group.order_id for group in groups),
             groups=groups,
+            fingerprints=[group.fingerprint for group in groups],
             name=name,
             label=name.method,
             summary=summary,
@@ -311,6 +310,9 @@ class ColumnBuilder:
             n=summary["n"],
             n_failed=max(single["failed"] for single in singles),
             n_left_out=min(single["left_out"] for single in singles),
+            seeds_sd=float(np.std([x[quantity] for x in singles], ddof=1))
+            if groups[1:]
+            else math.nan,
             reason=max(sorted(errors), key=errors.__getitem__, default=None),
         )
 

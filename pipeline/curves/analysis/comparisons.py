@@ -1,6 +1,5 @@
 """Compare methods image by image. docs/files.md explains the columns of the results."""
 
-import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -42,14 +41,12 @@ class Comparisons:
         standings: Each method's mean, expected rank and probability of being the best.
         ranks: The probability of each rank for each method.
         profiles: The fraction of images above each threshold for each method.
-        by_attribute: Each method's mean for each value of the attribute `by`.
     """
 
     comparisons: list[Row] = field(default_factory=list)
     standings: list[Row] = field(default_factory=list)
     ranks: list[Row] = field(default_factory=list)
     profiles: list[Row] = field(default_factory=list)
-    by_attribute: list[Row] = field(default_factory=list)
 
 
 def check_reference(columns: Sequence[GridColumn], against: str | None) -> None:
@@ -62,18 +59,15 @@ def check_reference(columns: Sequence[GridColumn], against: str | None) -> None:
 
 
 def compare_methods(
-    scored_rows: ScoredRows,
-    columns: Sequence[GridColumn],
-    image_groups: ImageGroups | None,
-    options: AggregationOptions,
+    columns: Sequence[GridColumn], unit_C: np.ndarray, options: AggregationOptions
 ) -> Comparisons:
-    """Compare the methods within every column of a run."""
+    """Compare the methods within each column. `unit_C` has the bootstrap's ID of each cluster."""
     results = Comparisons()
     for column in columns:
         labels = column.labels._asdict() | {"subset": options.subset, "quantity": options.quantity}
         best = None if column.ranking.best is None else column.cells[column.ranking.best]
         if best:
-            _add_standings(results, labels, column, scored_rows, options)
+            _add_standings(results, labels, column, unit_C, options)
         for reference, is_best in ((best, True), (column.find_cell(options.against), False)):
             results.comparisons.extend(
                 labels | _compare_with_reference(column, cell, reference, options, is_best=is_best)
@@ -81,8 +75,6 @@ def compare_methods(
                 if reference and (cell.method, reference.method) in column.ranking.conclusions
             )
         results.profiles.extend(labels | row for row in _iter_profile_rows(column))
-    if image_groups is not None:
-        results.by_attribute.extend(_iter_attribute_rows(scored_rows, image_groups, options))
     return results
 
 
@@ -113,7 +105,7 @@ def _compare_with_reference(
     return {
         **_name_method(cell),
         "fingerprint": cell.fingerprints[0],
-        "seeds": len(cell.groups),
+        "seeds": len(cell.fingerprints),
         "against": reference.name.title,
         "against_fingerprint": reference.fingerprints[0],
         "chosen": is_best,
@@ -187,16 +179,14 @@ def _name_method(cell: GridCell) -> Row:
 
 
 def _searches_own_masking(cell: GridCell) -> bool:
-    return cell.groups[0].has_own_masking and bool(
-        MethodTraits(cell.groups[0].settings.method).searches
-    )
+    return any(x.has_own_masking and MethodTraits(x.settings.method).searches for x in cell.groups)
 
 
 def _add_standings(
     results: Comparisons,
     labels: Row,
     column: GridColumn,
-    scored_rows: ScoredRows,
+    unit_C: np.ndarray,
     options: AggregationOptions,
 ) -> None:
     """Append the rows of standings.parquet and ranks.parquet, which rank the displayed means."""
@@ -205,16 +195,15 @@ def _add_standings(
         return
     standings = compute_standings(
         column.sign * scores.value_Rn.T,
-        scored_rows.unit_C[scores.cluster_n],
+        unit_C[scores.cluster_n],
         resamples=options.resamples,
         seed=options.seed,
     )
     for index, cell in enumerate(column.scored_cells):
         ranks_P, names = standings.ranks_MP[index], labels | _name_method(cell)
-        seed_means = scored_rows.arrange(cell.groups).means.values() if cell.groups[1:] else ()
         standing = {
             "fingerprint": cell.fingerprints[0],
-            "seeds": len(cell.groups),
+            "seeds": len(cell.fingerprints),
             "own_masking": _searches_own_masking(cell),
             "more_is_better": column.sign > 0,
             "n": len(scores.image_n),
@@ -223,7 +212,7 @@ def _add_standings(
             "rank": float(ranks_P @ np.arange(1, n_methods + 1)),
             "rank_low": int(np.searchsorted(ranks_P.cumsum(), 0.025)) + 1,
             "rank_high": min(int(np.searchsorted(ranks_P.cumsum(), 0.975)) + 1, n_methods),
-            "seeds_sd": float(np.std([*seed_means], ddof=1)) if seed_means else math.nan,
+            "seeds_sd": cell.seeds_sd,
         }
         results.standings.append(names | standing)
         for rank, probability in enumerate(ranks_P.tolist(), start=1):
@@ -244,7 +233,7 @@ def _iter_profile_rows(column: GridColumn) -> Iterator[Row]:
             yield _name_method(cell) | {"threshold": threshold, "share_above": fraction}
 
 
-def _iter_attribute_rows(
+def iter_attribute_rows(
     scored_rows: ScoredRows, image_groups: ImageGroups, options: AggregationOptions
 ) -> Iterator[Row]:
     """Yield the mean and interval of each group of rows for each value of an image attribute."""

@@ -89,6 +89,8 @@ def build_interaction_blocks(
     blocks: dict[str, AnyBlock] = {"interactions/findings": Text(text, Output.ANY_TRACKER)}
     if (table := _build_table(aggregate, findings)).records:
         outputs = Output.FILES | Output.TRACKER if table.rows else Output.NONE
+        if table.rows and aggregate.options.by and not aggregate.contrasts:
+            outputs |= Output.TERMINAL  # A single method has no differences to answer `by`.
         blocks["interactions"] = TableBlock(table, outputs)
     return blocks | {chart.key: chart for chart in _build_charts(aggregate, findings)}
 

@@ -11,8 +11,7 @@ from ..run.outcome import Outcome
 from .cell_records import CellRecord
 from .definition import Combination, format_value
 
-MAX_STATUS_LENGTH = 100
-"""The number of characters of an error that the table shows."""
+MAX_NAMED_CELLS = 4
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -74,14 +73,26 @@ class SweepResult:
         return int(any(failures))
 
     def describe_failures(self) -> list[str]:
-        """Name each cell that has failed or was stopped, with the cause."""
-        return [
-            f"The cell {format_value(result.cell.name)} "
-            f"{'is unfinished' if result.is_stopped else 'has failed'}. "
-            f"{format_one_line(result.failure)}"
-            for result in self.cells
-            if result.failure is not None
-        ]
+        """State each cause once, after the cells that it has made fail or has stopped."""
+        cells_by_cause: dict[tuple[bool, str], list[str]] = {}
+        for result in self.cells:
+            if result.failure is not None:
+                cause = result.is_stopped, format_one_line(result.failure)
+                cells_by_cause.setdefault(cause, []).append(format_value(result.cell.name))
+        lines = []
+        for (is_stopped, message), names in cells_by_cause.items():
+            outcome = "are unfinished" if is_stopped else "have failed"
+            if len(names) == 1:
+                subject = f"The cell {names[0]} {'is unfinished' if is_stopped else 'has failed'}"
+            elif len(names) == len(self.cells):
+                subject = f"All {len(names):,} cells {outcome}"
+            else:
+                listed = "; ".join(names[:MAX_NAMED_CELLS]) + "; ..." * (
+                    len(names) > MAX_NAMED_CELLS
+                )
+                subject = f"{len(names):,} cells {outcome} ({listed})"
+            lines.append(f"{subject}. {message}")
+        return lines
 
     def list_remarks(self) -> list[str]:
         """Return what each cell would print as a single run, such as the decision of `until`."""
@@ -104,13 +115,10 @@ def _hide_secrets(value: str, option: str) -> str:
 
 
 def _format_row(result: CellResult) -> list[str]:
-    """Return the table entries for one run of a sweep. A long error message is cut off."""
+    """Return the table entries for one run of a sweep."""
     outcome = result.outcome or Outcome()
     counts = outcome.row_counts
-    kind = "unfinished" if result.is_stopped else "error"
-    status = "ok" if result.failure is None else f"{kind}: {format_one_line(result.failure)}"
-    if len(status) > MAX_STATUS_LENGTH:
-        status = f"{status[: MAX_STATUS_LENGTH - 3]}..."
+    status = "unfinished" if result.is_stopped else "error" if result.failure else "ok"
     return [
         result.cell.name,
         f"{outcome.images}",
