@@ -57,7 +57,8 @@ def test_small_consistent_lead_wins_despite_overlapping_intervals(tmp_path):
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
     html = study.build_section(0).html
     assert "<b>a</b> is better than b and c" in html and "0.020 [0.020, 0.020]" in html
-    assert html.count("<td><b>") == 1 and "<td><u>" not in html
+    main_table = html.partition("</section>")[0]
+    assert main_table.count("<td><b>") == 1 and "<td><u>" not in main_table
 
 
 def test_insignificant_lead_is_reported_as_a_tie(tmp_path):
@@ -101,7 +102,7 @@ def test_win_over_control_is_reported_when_methods_tie(tmp_path):
     aucs = {m: list(0.85 + rng.normal(0, 0.03, 8)) for m in ("moxi", "fast", "gradcam")}
     run = write_run(tmp_path, aucs | {"random": list(0.4 + rng.normal(0, 0.2, 8))})
     (best,) = find_best_methods(run)
-    assert "is better than random, but cannot be told apart from" in best.outcome
+    assert "is better than Random, but cannot be told apart from" in best.outcome
 
 
 def test_lowest_deletion_auc_is_best(tmp_path):

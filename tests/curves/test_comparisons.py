@@ -97,14 +97,14 @@ def select_rows(table, **where) -> list[dict]:
 def test_best_method_is_the_reference_and_seeds_are_pooled(run):
     study = summarize(run)
     comparisons = select_rows(
-        study.extra_files["comparisons"], curve_masking="zero", objective="insertion"
+        study.extra_files["comparisons"], curve_masking="blur", objective="insertion"
     )
     assert {row["method"] for row in comparisons} == {
-        "gradcam, judged under zero",
-        "random (3 seeds), judged under zero",
+        "gradcam, judged under blur",
+        "random (3 seeds), judged under blur",
     }
     for row in comparisons:
-        assert row["against"] == "moxi, judged under zero" and row["chosen"]
+        assert row["against"] == "moxi, judged under blur" and row["chosen"]
         assert row["difference_low"] < row["difference"] < row["difference_high"] < 0
         assert row["n"] == 32 and row["better"] + row["worse"] + row["equal"] == 32
         assert row["p"] <= row["p_holm"] < 0.01 and row["more_images"] == 0
@@ -124,11 +124,11 @@ def test_best_method_is_the_reference_and_seeds_are_pooled(run):
 def test_lower_deletion_auc_counts_as_better(run):
     study = summarize(run, against="gradcam", margin=0.05)
     standings = select_rows(
-        study.extra_files["standings"], objective="deletion", curve_masking="zero"
+        study.extra_files["standings"], objective="deletion", curve_masking="blur"
     )
     best = max(standings, key=lambda row: row["probability_best"])
     assert best["label"] == "moxi" and not best["more_is_better"] and best["rank_high"] == 1
-    group = {"objective": "deletion", "curve_masking": "zero"}
+    group = {"objective": "deletion", "curve_masking": "blur"}
     comparisons = select_rows(study.extra_files["comparisons"], **group, chosen=False)
     (moxi,) = (row for row in comparisons if row["label"] == "moxi")
     assert moxi["difference"] < -0.1 and moxi["probability_better_by_margin"] > 0.99
@@ -145,23 +145,26 @@ def test_lower_deletion_auc_counts_as_better(run):
     assert standing["seeds_sd"] == pytest.approx(np.std(seed_means, ddof=1))
 
 
-def test_search_scored_under_its_own_masking_is_flagged(run):
+def test_a_search_never_wins_its_own_curve_even_without_another_column(tmp_path):
+    run = write_run(tmp_path, curve_maskings=("zero",))
     study = summarize(run)
-    flagged = {
-        (row["label"], row["curve_masking"])
-        for row in select_rows(study.extra_files["standings"])
-        if row["own_masking"]
-    }
-    assert flagged == {("moxi", "zero")}
-    assert (
-        "(own masking)"
-        in summarize(run, against="gradcam").document.tables["comparisons"].to_text()
+    assert study.extra_files["standings"] is study.extra_files["comparisons"] is None
+    assert not any("best" in row.values() for row in study.document.tables["results"].records)
+    assert "Add `imputed`" in study.document.to_text()
+    for against, method, verdict in (("gradcam", "moxi", "higher"), ("moxi", "gradcam", "lower")):
+        study = summarize(run, against=against)
+        (row,) = select_rows(study.extra_files["comparisons"], label=method, objective="insertion")
+        assert row["verdict"] == verdict and row["own_masking"] == (method == "moxi")
+        assert "(own masking)" in study.document.tables["comparisons"].to_text() or method != "moxi"
+    (row,) = select_rows(
+        summarize(run, against="gradcam").extra_files["comparisons"], seeds=3, objective="insertion"
     )
+    assert row["verdict"] == "worse"
 
 
 def test_ranks_and_profiles_have_one_row_per_value(run):
     study = summarize(run)
-    ranks = select_rows(study.extra_files["ranks"], objective="insertion", curve_masking="zero")
+    ranks = select_rows(study.extra_files["ranks"], objective="insertion", curve_masking="blur")
     assert len(ranks) == 9
     assert sum(row["probability"] for row in ranks if row["rank"] == 1) == pytest.approx(1)
     (row,) = select_rows(
@@ -194,7 +197,7 @@ def test_single_cluster_gives_means_without_intervals(run):
 
 
 def test_clusters_change_intervals_but_not_means(tmp_path):
-    run = write_run(tmp_path / "run", curve_maskings=("zero",), methods=("moxi", "gradcam"))
+    run = write_run(tmp_path / "run", curve_maskings=("blur",), methods=("moxi", "gradcam"))
     plain, clustered = summarize(run), summarize(run, cluster="key:_")
     (plain_pair,) = select_rows(plain.extra_files["comparisons"], objective="insertion")
     (clustered_pair,) = select_rows(clustered.extra_files["comparisons"], objective="insertion")
@@ -408,5 +411,4 @@ def test_a_blank_image_is_called_enough_only_for_the_images_that_all_methods_hav
 
     parts = make_part("gradcam"), make_part("ours", status="failed", error="no")
     answer = summarize(write_parts(tmp_path, *parts)).document.texts["answer"]
-    assert "for the 3 images that all methods have. This leaves out 3 images." in answer
-    assert "no patches explain it" not in answer
+    assert "decision for the 3 images that all methods have." in answer

@@ -21,6 +21,7 @@ def colour(images, heatmaps):
 def roughness(heatmaps):
     return heatmaps.std()
 
+colour.more_is_better = True
 roughness.more_is_better = False
 """
 

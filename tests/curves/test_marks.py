@@ -55,8 +55,8 @@ def read_winners(summary):
         re.findall(r"^(?!best )(\w+) +\(?[\d.]+\)?\*", summary.document.to_text(), re.MULTILINE)
         == winners
     )
-    assert re.findall(r"<tr><td>(\w+)<td><b>", html) == winners
-    assert set(re.findall(r"For insertion, <b>(\w+)", html)) <= set(winners)
+    assert re.findall(r"<tr><td>(\w+)<td><b>", html.partition("</section>")[0]) == winners
+    assert set(re.findall(r'For "insertion[^"]*", <b>(\w+)', html)) <= set(winners)
     tracked = summary.document.tables["results"].list_display_records()
     starred = [row["method"] for row in tracked if "*" in "".join(row.values())]
     assert starred == winners + ["best control"] * (len(best) > len(winners))
@@ -75,7 +75,7 @@ def test_a_copy_that_differs_by_rounding_is_no_better_than_its_method(tmp_path):
 
 def read_column(summary, key=""):
     records = summary.document.tables["results"].records
-    return {row["method"]: row[f"insertion AUC over regions{key}"] for row in records}
+    return {row["method"]: row[f"insertion AUC over patches{key}"] for row in records}
 
 
 def drop_failed_rows(parts):
@@ -239,7 +239,7 @@ def make_parts_with_control(flat, *args, **labels):
 def test_only_a_method_that_beats_the_controls_is_called_better(tmp_path, flat, winners, sentence):
     summary = summarize(tmp_path, make_parts_with_control(flat))
     assert read_winners(summary) == winners
-    assert sentence in summary.document.texts["verdict/insertion"]
+    assert sentence in summary.document.texts["verdict/insertion AUC"]
     texts = [summary.document.to_text(), summary.build_section(0).html]
     texts += summary.document.texts.values()
     assert ("is better than" in " ".join(texts)) == ("is better than" in sentence)

@@ -120,7 +120,8 @@ def test_one_command_searches_once_and_scores_under_every_masking(tmp_path, monk
     maskings = pq.read_table("run/results")["curve_masking"].to_pylist()
     assert sorted(maskings) == ["blur"] * 8 + ["donors"] * 8 + ["zero"] * 8
     output = capsys.readouterr().out
-    assert "The unseen maskings are blur and donors." in output
+    assert "under the maskings that no method has used" in output
+    assert "The unseen maskings are blur and donors." in Path("run/tables/maskings.txt").read_text()
     assert "judged under blur" in Path("run/report/index.html").read_text()
     assert "dagger" in Path("run/tables/maskings.tex").read_text()
     with pytest.raises(UsageError, match="no masking blurr"):

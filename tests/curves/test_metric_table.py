@@ -53,8 +53,8 @@ def test_failures_and_empty_heatmaps_are_stated_below_the_table(tmp_path):
         make_part("shaky", 0.6, lambda i: {} if i else failure | {"curve_masking": "other"}),
     )
     assert table.list_notes() == [
-        "shaky in insertion AUC, regions: It has failed on 1 of 12 images. No gradient.",
-        "broken in insertion AUC, regions: It has failed on 12 of 12 images. No gradient.",
+        "shaky in insertion AUC, patches: It has failed on 1 of 12 images. No gradient.",
+        "broken in insertion AUC, patches: It has failed on 12 of 12 images. No gradient.",
         "flat: The heatmap is empty for 2 images, which the means include.",
     ]
 

@@ -32,8 +32,7 @@ def aggregate(out, parts, cells=(), resamples=400):
 
 
 def load(*arguments, **keywords):
-    result = aggregate(*arguments, **keywords)
-    return MethodComparison(result, result.options)
+    return MethodComparison(aggregate(*arguments, **keywords))
 
 
 @pytest.mark.parametrize("swept", ["abc", "ab", ""])
@@ -127,7 +126,7 @@ def ablation(tmp_path):
 
 
 def test_the_rows_of_an_ablation_are_sorted_by_its_parameter(ablation):
-    names = [row[0] for row in build_metric_tables(ablation)["results"].build_for_paper().rows]
+    names = [row[0] for row in build_metric_tables(ablation)["results"].for_paper.rows]
     assert names == ["mine, alpha=0.5", "mine, alpha=2", "mine, alpha=10", "other"]
 
 

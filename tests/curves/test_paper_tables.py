@@ -52,7 +52,8 @@ def test_paper_table_has_the_configured_rows_and_columns(tmp_path):
     assert table.rows[0][1].startswith(f"{summary['auc_probability']:.4f} [")
     assert table.rows[0][1].endswith("(0.0647)") and "(" not in table.rows[1][1]
     assert table.rows[0][2].startswith("1.0000")  # The target is top-1 from half the image on.
-    assert "in parentheses what the paper prints" in study.document.to_text()
+    assert "in parentheses what the paper prints" in table.to_text()
+    assert "the layout of the paper are in tables/" in study.document.to_text()
     (first, _) = csv.DictReader(io.StringIO(table.to_csv()))
     assert float(first["Deletion ↓"]) == summary["auc_probability"]
     assert (first["method"], first["Deletion ↓ published"]) == ("Grad-CAM", "0.0647")

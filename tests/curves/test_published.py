@@ -91,8 +91,9 @@ def test_published_numbers_appear_in_terminal_report_and_csv(tmp_path):
     (study,) = registry.summarize_run(SETTINGS | {"out": write_parts(tmp_path, *parts).out})
     head, _, *lines = study.document.to_text().splitlines()
     assert head.split("  ")[0] == "method" and head.count("published") == 2
-    (line, _) = (line for line in lines if line.startswith("moxi "))
+    (line,) = (line for line in lines if line.startswith("moxi "))
     assert "0.5752" in line and "0.1054" in line
+    lines = study.document.tables["highest_confidence"].to_text().splitlines()
     (line,) = (line for line in lines if line.startswith("moxi, published"))
     assert line.split()[2:] == ["0.2430", "0.3519", "0.3984", "0.4513", "-"]
     assert study.document.to_text().endswith("published: ICLR 2024, Tables 1 and 2")

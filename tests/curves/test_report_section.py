@@ -97,7 +97,7 @@ def test_further_tables_have_the_rows_of_the_main_table_and_no_column_of_dashes(
     tables = [table for table in tables if table.headings[0] in ("method", "control")]
     assert len(tables) > 10
     for table in tables:
-        assert {row[0] for row in table.rows} <= {*NAMES.values()}
+        assert {row[0] for row in table.rows} <= {*NAMES.values(), "images"}
         assert all(set(column) != {"-"} for column in zip(*table.rows, strict=True))
     statistics = [table for table in tables if "top-1 AUC" in table.headings]
     assert len(statistics) == 4

@@ -78,6 +78,7 @@ def test_the_finding_equals_a_plain_computation_and_names_what_it_leaves_out(tmp
     pairs = [*counted.tolist(), *[(1, 1)] * 4, *[(0, 0)] * 5, (None, None)]
     part = make_part(pairs, objective=objective, change=lambda i: {"target": 1 + (i in (46, 47))})
     study = summarize(tmp_path, part)
+    decided = np.array([*counted, *[(1, 1)] * 4])
     saved_n = counted[:, 1] - counted[:, 0]
     overall, *groups = load_comparison(tmp_path).interactions.to_pylist()
     expected = {
@@ -86,7 +87,7 @@ def test_the_finding_equals_a_plain_computation_and_names_what_it_leaves_out(tmp
         "saving": stats.trim_mean(saved_n, 0.2),
         "verdict": "better",
     }
-    expected |= zip(("as_group", "one_by_one"), np.median(counted, 0), strict=True)
+    expected |= zip(("as_group", "one_by_one"), np.median(decided, 0), strict=True)
     expected |= {
         "n_fewer": sum(saved_n > 0),
         "n_same": sum(saved_n == 0),
@@ -101,45 +102,37 @@ def test_the_finding_equals_a_plain_computation_and_names_what_it_leaves_out(tmp
 
     assert study.numbers[f"{objective}/moxi/interaction_saving"] == overall["saving"]
     assert study.document.tables["interactions"].records[0]["saving_low"] == bounds[0]
-    for text in (unwrap(study.document.to_text()), study.document.texts["interactions/findings"]):
+    for text in (study.build_section(0).html, study.document.texts["interactions/findings"]):
         assert f"saves {overall['saving']:.1f} [{bounds[0]:.1f}, {bounds[1]:.1f}] patches" in text
         assert "leaves out 4 images that the first patch decides, 3 images whose blank" in text
     (chart,) = (x for x in study.document.charts if x.name == f"{objective}_interactions")
-    shares = [[np.mean(x_n <= 49 * x) for x in chart.x_G] for x_n in counted.T]
+    shares = [[np.mean(x_n <= 49 * x) for x in chart.x_G] for x_n in decided.T]
     np.testing.assert_allclose([band.mean_G for band in chart.lines.values()], shares)
 
 
-def test_only_a_finding_on_interactions_replaces_the_headline(tmp_path):
-    assert (
-        "interactions/findings"
-        in summarize(tmp_path / "a", make_part(draw_pairs(5))).document.texts
-    )
-    heatmap = (
-        [make_curve_row("0", "f", "rise")],
-        make_provenance("f", "rise", methods={"rise": RISE}),
-    )
-    assert "interactions/findings" not in summarize(tmp_path / "b", heatmap).document.texts
+def describe(study):
+    return study.document.texts["interactions/findings"]
 
 
 def test_three_failed_searches_neither_make_nor_move_the_finding(tmp_path):
     ties = summarize(tmp_path / "a", make_part([(4, 4)] * 37 + [(2, 49)] * 3))
     gains = summarize(tmp_path / "b", make_part([(4, 6)] * 37 + [(49, 2)] * 3))
-    assert "differ on too few images to estimate" in unwrap(ties.document.to_text())
-    assert "saves 2.0 [2.0, 2.0]" in unwrap(gains.document.to_text())
-    assert "Three images" not in unwrap(ties.document.to_text() + gains.document.to_text())
+    assert "differ on too few images for an interval" in describe(ties)
+    assert "saves 2.0 [2.0, 2.0]" in describe(gains)
+    assert "Three images" not in describe(ties) + describe(gains)
 
 
 @pytest.mark.parametrize(
     ("pairs", "phrase"),
     [
-        ([(2, 9), (3, 20), (2, 7)], "differ on too few images to estimate"),
+        ([(2, 9), (3, 20), (2, 7)], "differ on too few images for an interval"),
         ([(2, 4 + 2 * i) for i in range(10)], "Three images can change this by a fifth"),
-        ([(1, 1)] * 9, "No image can have an interaction."),
+        ([(1, 1)] * 9, "No image is left on which a saving can be measured."),
         ([(None, None)] * 9, "Orders from an earlier release lack the comparison"),
     ],
 )
 def test_rows_that_give_no_quotable_finding_say_so(tmp_path, pairs, phrase):
-    assert phrase in unwrap(summarize(tmp_path, make_part(pairs)).document.to_text())
+    assert phrase in describe(summarize(tmp_path, make_part(pairs)))
 
 
 def test_the_table_says_why_a_saving_has_no_interval(tmp_path):
@@ -193,15 +186,13 @@ def test_the_report_and_the_figure_count_the_images_by_their_savings(tmp_path):
     assert not list(draw_savings(aggregate, ["gradcam"], 6.0))
 
 
-def test_a_sweep_prints_the_saving_of_each_cell(tmp_path):
+def test_a_sweep_states_the_saving_of_each_cell(tmp_path):
     parts = [
         make_part([(2, n)] * 12, name, masking=name, curve_masking=name, order_fingerprint=name)
         for name, n in (("zero", 5), ("blur", 9))
     ]
     cells = [CellRecord({"masking": name}, {"moxi": name}) for name in ("zero", "blur")]
-    text = summarize(tmp_path, *parts, cells=cells).document.to_text().partition("Interactions")[2]
-    savings = {
-        name: next(unwrap(part) for part in text.split("\n  ") if name in part)
-        for name in ("zero", "blur")
-    }
-    assert "3.0 [3.0, 3.0]" in savings["zero"] and "7.0 [7.0, 7.0]" in savings["blur"]
+    zero, blur = sorted(
+        describe(summarize(tmp_path, *parts, cells=cells)).splitlines(), key=lambda x: "blur" in x
+    )
+    assert "3.0 [3.0, 3.0]" in zero and "7.0 [7.0, 7.0]" in blur

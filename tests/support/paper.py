@@ -24,6 +24,8 @@ def kept(heatmaps, share=0.5):
 
 def logit(model, images, targets, unit=1.0):
     return unit * model(images)[0, targets]
+
+logit.more_is_better = True
 """
 
 

@@ -28,7 +28,7 @@ def make_curve_row(
         "shard": "s.tar",
         "key": key,
         "model": "timm",
-        "players": "patch14",
+        "players": "grid2",
         "masking": "zero",
         "curve_masking": "zero",
         "method": method,

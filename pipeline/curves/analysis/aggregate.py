@@ -205,7 +205,7 @@ def aggregate_curves(
             partial(report_progress, "Measuring interactions"),
         ),
         pairs=pairs.summaries,
-        masking_comparisons=compare_under_maskings(scored_rows, grids, confidence),
+        masking_comparisons=compare_under_maskings(scored_rows, grids, options),
         metric_rankings=rankings,
         agreements=[measure_agreement(scored_rows, grid, options) for grid in grids],
         seed_deviations=measure_seed_deviations(scored_rows, grids, cell_index),

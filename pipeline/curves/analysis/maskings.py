@@ -17,10 +17,11 @@ from ...analysis.statistics.score_array import ScoreArray
 from ...attribution.methods.base import list_used_maskings
 from ...core.components import get_component_name
 from ...core.components.limits import OBJECTIVES
-from .columns import GridColumn, MethodId, has_strong_controls
+from .columns import GridCell, GridColumn, MethodId, has_strong_controls
 from .curve_sums import AUC_NAMES
 from .metric_grid import MetricGrid
-from .scored_rows import RowGroup, ScoredRows
+from .scored_rows import GroupLabels, RowGroup, ScoredRows
+from .subject import Subject
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,12 +53,12 @@ class MaskingComparison:
     """Methods that have both curves under the same maskings, of which at least one is unseen.
 
     Attributes:
-        grid: The main table, of which the `columns` of one metric are compared.
+        columns: The columns of one metric that are compared.
         methods: The methods, the best under the unseen maskings first.
         is_leader_weak: Whether the first method is not shown to beat the controls.
     """
 
-    grid: MetricGrid
+    subject: Subject
     columns: Sequence[GridColumn]
     maskings: Sequence[str]
     unseen_maskings: Sequence[str]
@@ -71,30 +72,35 @@ class MaskingComparison:
 
 
 def compare_under_maskings(
-    scored_rows: ScoredRows, grids: Sequence[MetricGrid], confidence: float
+    scored_rows: ScoredRows, grids: Sequence[MetricGrid], options: AggregationOptions
 ) -> list[MaskingComparison]:
-    """Compare the methods of each table and metric whose AUCs exist under several maskings."""
-    comparisons = []
-    for grid in grids if scored_rows.quantity == "value" else ():
-        columns_by_metric: dict[str | None, list[GridColumn]] = {}
-        for column in grid.columns:
-            if column.labels.measure in AUC_NAMES:
-                columns_by_metric.setdefault(column.labels.judge, []).append(column)
-        for columns in columns_by_metric.values():
-            comparisons.append(_compare_metric(scored_rows, grid, columns, confidence))
+    """Compare the methods of each model and metric whose AUCs exist under several maskings."""
+    columns_by_metric: dict[GroupLabels, list[GridColumn]] = {}
+    for column in (column for grid in grids for column in grid.columns):
+        if column.labels.measure in AUC_NAMES and scored_rows.quantity == "value":
+            metric = column.labels._replace(curve_masking=None, objective="")
+            columns_by_metric.setdefault(metric, []).append(column)
+    titles = {cell.method: x.title for grid in grids for x in grid.methods for cell in x.cells}
+    comparisons = (
+        _compare_metric(scored_rows, own, titles, options) for own in columns_by_metric.values()
+    )
     return [comparison for comparison in comparisons if comparison is not None]
 
 
 def _compare_metric(
-    scored_rows: ScoredRows, grid: MetricGrid, columns: Sequence[GridColumn], confidence: float
+    scored_rows: ScoredRows,
+    columns: Sequence[GridColumn],
+    titles: Mapping[MethodId, str],
+    options: AggregationOptions,
 ) -> MaskingComparison | None:
     """Compare the methods of columns that differ only in their masking and their objective."""
     maskings = sorted({str(column.labels.curve_masking) for column in columns})
     if len(maskings) < 2 or len(columns) < len(maskings) * len(OBJECTIVES):
         return None
-    qualities = _arrange_qualities(scored_rows, columns)
-    titles = {cell.method: method.title for method in grid.methods for cell in method.cells}
-    cells = {method: columns[0].cells[method] for method, _ in qualities.labels}
+    cells_by_method = _find_methods(columns)
+    qualities = _arrange_qualities(scored_rows, columns, cells_by_method)
+    cells = {method: cells_by_method[method][0] for method, _ in qualities.labels}
+    confidence = options.confidence
     used = {method: _name_used_maskings(cell.groups[0]) for method, cell in cells.items()}
     unseen = [name for name in maskings if all(name not in own for own in used.values())]
     if len(cells) < 2 or not unseen:
@@ -120,7 +126,9 @@ def _compare_metric(
     ranking = Ranking(scores=overall, sign=1, confidence=confidence, controls=controls)
     marks = ranking.mark_unbeaten([rival for rival in rivals if is_behind(overall, rival)])
     return MaskingComparison(
-        grid=grid,
+        subject=Subject.from_rows(
+            scored_rows, {x for y in columns for x in y.fingerprints}, options.subset
+        ),
         columns=columns,
         maskings=maskings,
         unseen_maskings=unseen,
@@ -142,17 +150,28 @@ def _compare_metric(
     )
 
 
+def _find_methods(columns: Sequence[GridColumn]) -> dict[MethodId, list[GridCell]]:
+    """Return the cell in each column, for the methods of which one run has scored all columns."""
+    cells_by_run: dict[tuple[object, str], dict[GridColumn, GridCell]] = {}
+    for column in columns:
+        for cell in column.scored_cells:
+            identity = cell.method if cell.groups[0].records_orders else cell.label
+            for masking in {x.key["masking"] for x in column.groups if x.order_id in cell.method}:
+                cells_by_run.setdefault((identity, masking), {})[column] = cell
+    complete = (list(own.values()) for own in cells_by_run.values() if len(own) == len(columns))
+    return {cells[0].method: cells for cells in complete}
+
+
 def _arrange_qualities(
-    scored_rows: ScoredRows, columns: Sequence[GridColumn]
+    scored_rows: ScoredRows,
+    columns: Sequence[GridColumn],
+    cells: Mapping[MethodId, Sequence[GridCell]],
 ) -> ScoreArray[tuple[MethodId, str]]:
     """Return the quality by method and masking, on the images with all of a method's curves."""
-    orders = set.intersection(*(column.order_fingerprints for column in columns))
-    order_ids = {group.order_id for group in columns[0].groups if group.order_fingerprint in orders}
     places = {
-        group: (cell.method, column)
-        for column in columns
-        for cell in column.scored_cells
-        if cell.method <= order_ids and all(cell.method in x.ranking.scores for x in columns)
+        group: (method, column)
+        for method, own in cells.items()
+        for column, cell in zip(columns, own, strict=True)
         for group in cell.groups
     }
     aucs = scored_rows.arrange(places).average(places.__getitem__)

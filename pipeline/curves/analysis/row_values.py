@@ -25,7 +25,7 @@ from ...core.storage.parts import find_distinct_rows, to_float_array
 from ...core.system.failures import format_failure_summary
 from ...core.system.name_hashes import hash_names
 from ...studies.base import AggregationOptions
-from ...studies.base.differences import INCIDENTAL_FIELDS, compute_identity
+from ...studies.base.differences import compute_identity
 from ...studies.base.titles import GroupKey, build_group_names
 from ..rows import hide_sampled_curves
 from .annotations import Annotations
@@ -199,7 +199,7 @@ def _identify_orders(
     for key, order_id in zip(keys, order_fingerprints, strict=True):
         own = settings[key["fingerprint"]]
         if not uses_masking(own.method):
-            may_differ = (*INCIDENTAL_FIELDS, "method.masking", "metric")
+            may_differ = ("images.location", "images.selection", "method.masking", "metric")
             identity = compute_identity(own.description, may_differ)
             first_masking, first_id = firsts.setdefault(identity, (key["masking"], order_id))
             order_id = order_id if key["masking"] == first_masking else first_id

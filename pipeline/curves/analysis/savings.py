@@ -177,9 +177,7 @@ class _NeededRows:
                 group.settings.method is not None
                 and scores.row_columns["confidence"].take(row_n).null_count < len(row_n)
             ):
-                # The rows of early releases do not record which metrics share their orders.
-                is_early = group.order_fingerprint == group.fingerprint
-                order = group.name.method if is_early else group.order_fingerprint
+                order = group.order_fingerprint if group.records_orders else group.name.method
                 identity = order, *map(group.key.get, ("objective", *SETUP_LABELS))
                 rating = -n_measured, not group.has_own_masking, group.index
                 candidates.setdefault(identity, []).append(rating)

@@ -55,6 +55,11 @@ GROUP_HEADINGS = {**LABEL_HEADINGS, "question": "with"}
 """The labels that can name a table or a column, with the words that precede their values."""
 
 
+def name_players(key: GroupKey) -> str:
+    """Return the word for the players of some rows: `patches` or `regions`."""
+    return "patches" if str(key["players"]).startswith("grid") else "regions"
+
+
 def format_labels(labels: Mapping[str, str]) -> str:
     """Name some results by their labels, as in `model resnet18, judged under blur`."""
     return ", ".join(f"{GROUP_HEADINGS[name]} {value}" for name, value in labels.items())
@@ -104,9 +109,14 @@ class RowGroup:
         return GroupLabels.from_row({**self.key, "measure": self.measure})
 
     @property
+    def records_orders(self) -> bool:
+        """Whether its rows say which orders they score, as those of early releases do not."""
+        return self.order_fingerprint != self.fingerprint
+
+    @property
     def players_noun(self) -> str:
         """The word for its players: `patches` or `regions`."""
-        return "patches" if str(self.key["players"]).startswith(("grid", "patch")) else "regions"
+        return name_players(self.key)
 
     @property
     def has_own_masking(self) -> bool:

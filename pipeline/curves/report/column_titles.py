@@ -17,7 +17,7 @@ from ...studies.base.titles import GroupKey
 from ..analysis.columns import GridCell, GridColumn
 from ..analysis.metric_grid import number_twins
 from ..analysis.row_settings import RowSettings, StoredMetric
-from ..analysis.scored_rows import GroupLabels
+from ..analysis.scored_rows import GroupLabels, name_players
 
 TITLE_COMMENT = re.compile("^# Column title: (.*)", re.MULTILINE)
 CURVE_MEASURE = re.compile("(auc|mean)_(probability|log_odds|logit|top1|accuracy|output)(.*)")
@@ -72,14 +72,13 @@ def describe_as_column(group: GroupKey, settings: RowSettings) -> GridColumn:
     `group` holds the results' labels, and `lacks_auc`, which is True if they have no AUC.
     """
     metric, measure = settings.metric, str(group["measure"] or "").removeprefix(ESTIMATE_PREFIX)
-    players = "patches" if str(group["players"]).startswith("grid") else "regions"
     # A plugin need not declare that it has no curve.
     is_plain_value = group["lacks_auc"] and not metric.own_class and not metric.curve_points
     return GridColumn(
         metric=metric.name or measure,
         heading="",
         objective=group["objective"] if metric.has_curve and not is_plain_value else None,
-        over=players if metric.is_over_players else None,
+        over=name_players(group) if metric.is_over_players else None,
         measure=measure,
         labels=GroupLabels.from_row(group),
         settings=settings,

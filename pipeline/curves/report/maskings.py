@@ -21,8 +21,11 @@ def build_masking_blocks(aggregate: CurvesAggregate, columns: TableColumns) -> d
     blocks: dict[str, AnyBlock] = {}
     for stem, comparison in number_stems("maskings", aggregate.masking_comparisons).items():
         column = columns.find(comparison.columns[0].summaries[0])
-        has_twin = sum(x.grid is comparison.grid for x in aggregate.masking_comparisons) > 1
-        label = ", ".join(filter(None, [column.setup, column.content.metric * has_twin]))
+        others = [x.columns[0] for x in aggregate.masking_comparisons if x is not comparison]
+        has_other_metric = any(x.metric != column.content.metric for x in others)
+        label = ", ".join(
+            filter(None, [column.setup * bool(others), column.content.metric * has_other_metric])
+        )
         context, outputs = f" ({label})" * bool(label), Output.PAGE | Output.ANY_TRACKER
         leads = _describe_leads(comparison, aggregate.styles.format_title, context)
         shown = Output.TERMINAL if shows_main_table(column.table) else Output.NONE
@@ -86,7 +89,7 @@ def _build_table(aggregate: CurvesAggregate, comparison: MaskingComparison, cont
     if any(column.is_estimate for column in comparison.columns):
         caveats.insert(0, "The AUCs are estimates from some points of each curve.")
     qualities = [name + mark_magnitudes(summaries) for name in (*comparison.maskings, "unseen ↑")]
-    heads, subject = ["method", *qualities, "behind the best"], comparison.grid.subject.text
+    heads, subject = ["method", *qualities, "behind the best"], comparison.subject.text
     return build_marked_table(heads, rows, ([caption], caveats), records=records, subject=subject)
 
 

@@ -52,8 +52,8 @@ def state_sufficiency(result: Sufficiency) -> str:
     group = result.cell.groups[0]
     answer = "answer" if group.settings.stored.answer else "decision"
     if not result.n:
-        players = group.players_noun
-        return f"A blank image is enough for the model's {answer}, so no {players} explain it"
+        images = format_count(result.n_blank, "images")
+        return f"A blank image gives the model's {answer} for the {images} that all methods have"
     verb = "is" if result.players_needed == 1 else "are"
     return (
         f"{result.players_needed:g} of {result.n_players} {group.players_noun} {verb} enough for "
@@ -64,7 +64,7 @@ def state_sufficiency(result: Sufficiency) -> str:
 def explain_sufficiency(result: Sufficiency, columns: TableColumns) -> str:
     """Say on which method, curve and images `state_sufficiency` rests."""
     if not result.n:
-        return "Another masking may help, such as masking=black or masking=blur."
+        return "Nothing visible explains it there. Another masking may help, such as masking=black or masking=blur."
     column = columns.find(result.cell.summary)
     method = column.names[result.cell.fingerprints[0]]
     text = (

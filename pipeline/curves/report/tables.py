@@ -48,12 +48,13 @@ def build_further_blocks(aggregate: CurvesAggregate, taken: Iterable[str]) -> di
     stems = slugify_distinctly(titles_without_source, taken=[*taken, *blocks])
     for stem, table in zip(stems, aggregate.paper_tables, strict=True):
         blocks[stem] = TableBlock(table, Output.FILES)
-    if stems:
-        files = join_words([f"tables/{stem}.txt" for stem in stems])
-        blocks["papers"] = Text(
-            f"The results in the layout of the paper are in {files}.", Output.TERMINAL
-        )
-    return blocks
+    files = join_words([f"tables/{stem}.txt" for stem in stems]) if stems else ""
+    sources = format_published_sources(summaries)
+    lines = [
+        files and f"The results in the layout of the paper are in {files}.",
+        sources and f"published: {sources}",
+    ]
+    return blocks | {"published": Text("\n".join(filter(None, lines)), Output.TERMINAL)}
 
 
 def _name_measure(summary: Summary) -> str:

@@ -732,7 +732,7 @@ def test_the_plots_of_a_sweep_have_marks_and_name_their_cells(tab, wide_sweep_fo
 
 @pytest.mark.parametrize("tab", SIZES[3:], indirect=True)
 def test_a_wide_table_keeps_its_first_column_and_a_heatmap_is_dark(sweep_tab):
-    box = sweep_tab.locator("[aria-labelledby=cells-title] .scroll")
+    box = sweep_tab.locator("#cells-part .scroll")
     assert box.evaluate("x => (x.scrollLeft = 100, x.scrollLeft)") == 100
     assert box.locator("td").first.bounding_box()["x"] == box.bounding_box()["x"]
     sweep_tab.evaluate("document.querySelectorAll('details').forEach(one => one.open = true)")

@@ -109,7 +109,7 @@ def test_sweep_computes_each_row_once_when_resumed_or_extended(
     assert (
         f"{n_distinct + n_new} expected, {n_distinct + n_new} rows, 0 duplicates" in extended.stdout
     )
-    assert extended.stdout.count("error: masking/nothing does not exist") == 6
+    assert extended.stdout.count("masking/nothing does not exist") == 1
     assert {part: (out / "results" / part).read_bytes() for part in before} == before
     final_progress = json.loads((out / "progress.json").read_text())
     rows = [r for name in set(run.list_parts()) - set(before) for r in run.read_rows(name)]

@@ -307,10 +307,11 @@ def test_result_table_and_exit_status_reflect_each_cell():
     )
     lines = result.format_table().splitlines()
     assert lines[2].split()[0] == "masking=zero" and lines[2].endswith("ok")
-    assert "4/4" in lines[2] and "error: masking/nothing does not exist" in lines[3]
-    assert format_failure_summary(rows.failures, 4) in lines[4] and isinstance(
-        failed.failure, RunError
-    )
+    assert "4/4" in lines[2] and lines[3].endswith("error") and lines[4].endswith("error")
+    missing, too_many = result.describe_failures()
+    assert "masking=nothing has failed. masking/nothing does not exist" in missing
+    assert format_failure_summary(rows.failures, 4) in too_many
+    assert isinstance(failed.failure, RunError)
     assert result.exit_status == 1 and len(axes) == 1
     assert SweepResult(cells=cell_results[:1], total=succeeded).exit_status == 0
     assert SweepResult(cells=cell_results[1:], total=succeeded).exit_status == 2
@@ -324,7 +325,7 @@ def test_invalid_cells_end_the_sweep_before_it_starts(tmp_path, overrides, statu
     sweep = build_sweep(maskings, f"out={tmp_path / 'run'}", *overrides)
     result = running.run_sweep("curves", CURVES, sweep, dict, pytest.fail)
     assert result.exit_status == status and not (tmp_path / "run").exists()
-    lines = result.format_table().splitlines()[2:]
+    lines = result.describe_failures()
     assert "masking/nothing does not exist" in lines[0]
     assert lines[1].endswith("was not started, because another cell failed.") == bool(overrides)
 
@@ -365,7 +366,7 @@ def test_aggregation_writes_the_sweep_table_and_chart(tmp_path, capsys):
     overrides = [f"out={run.out}", "tracking=disabled", "resamples=10", "gallery=0"]
     run_job_inline("aggregate", *overrides)
     output = capsys.readouterr().out
-    assert "blur     4             0.8000  " in output  # Each cell has its own game, so no star.
+    assert "0.800†" in output and "*" not in output  # Each cell has its own game, so no star.
     lines = (tmp_path / "sweep.csv").read_text().splitlines()
     assert lines[0] == '"masking","players.grid","insertion AUC","images"'
     assert lines[4].startswith('"blur","4",0.8') and lines[4].endswith(",1") and len(lines) == 5
