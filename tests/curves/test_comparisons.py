@@ -291,8 +291,8 @@ def test_json_fields_define_clusters_and_subsets(tmp_path):
     metadata = make_provenance(
         "x", methods=methods, dataset=shards | {"shards": f"{tmp_path}/s.tar"}
     )
-    metadata |= {"fingerprints": {method: f"{method}-zero" for method in methods}}
-    rows = [row for method in methods for row in build_rows(method, "insertion")]
+    metadata |= {"fingerprints": {method: f"{method}-blur" for method in methods}}
+    rows = [row for method in methods for row in build_rows(method, "insertion", "blur")]
     run = write_parts(tmp_path / "run", (rows, metadata))
     (row,) = select_rows(summarize(run, cluster="json.owner").extra_files["comparisons"])
     assert row["clusters"] == 5

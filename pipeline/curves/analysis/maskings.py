@@ -17,6 +17,7 @@ from ...analysis.statistics.score_array import ScoreArray
 from ...attribution.methods.base import list_used_maskings
 from ...core.components import get_component_name
 from ...core.components.limits import OBJECTIVES
+from ...studies.base import AggregationOptions
 from .columns import GridCell, GridColumn, MethodId, has_strong_controls
 from .curve_sums import AUC_NAMES
 from .metric_grid import MetricGrid

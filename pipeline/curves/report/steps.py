@@ -64,7 +64,7 @@ def state_sufficiency(result: Sufficiency) -> str:
 def explain_sufficiency(result: Sufficiency, columns: TableColumns) -> str:
     """Say on which method, curve and images `state_sufficiency` rests."""
     if not result.n:
-        return "Nothing visible explains it there. Another masking may help, such as masking=black or masking=blur."
+        return "Another masking may help, such as masking=black or masking=blur."
     column = columns.find(result.cell.summary)
     method = column.names[result.cell.fingerprints[0]]
     text = (
