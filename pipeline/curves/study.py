@@ -11,7 +11,6 @@ from ..analysis.report.content import MeanCurve
 from ..analysis.report.method_styles import STYLES_FILE_STEM
 from ..analysis.statistics import LABEL_COLUMNS, build_typed_table
 from ..attribution.metrics.direction import (
-    MORE_IS_BETTER,
     get_declared_directions,
     get_direction_sign,
     get_measure_name,
