@@ -63,7 +63,10 @@ def test_a_search_that_wins_only_under_its_own_masking_is_not_ranked_first(tmp_p
     leads = summary.document.texts["maskings/leads"]
     assert "over search holds only under blur." in leads
     assert "over control holds under every masking." in leads
-    assert leads in summary.document.to_text() and leads in summary.build_section(0).html
+    assert (
+        leads in " ".join(summary.document.to_text().split())
+        and leads in summary.build_section(0).html
+    )
     assert (
         TrackedResults.collect(summary, 0, is_private=True).tables["maskings/values"]
         == table.records

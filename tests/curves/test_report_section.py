@@ -102,8 +102,10 @@ def test_further_tables_have_the_rows_of_the_main_table_and_no_column_of_dashes(
     statistics = [table for table in tables if "top-1 AUC" in table.headings]
     assert len(statistics) == 4
     for table in statistics:
-        assert table.headings == ["method", "top-1 AUC", "steps until the flip"]
-        assert {(row[1][:5], row[2]) for row in table.rows} == {("0.625", "2.0")}
+        assert table.headings == ["method", "top-1 AUC"]
+        assert {row[1][:5] for row in table.rows} == {"0.625"}
+    (steps,) = (table for table in tables if "steps needed" in table.headings[1])
+    assert {re.sub("[^0-9.]", "", x) for row in steps.rows[:-1] for x in row[1:]} == {"2.0"}
     assert [x.rows for x in tables if "seconds per image" in x.headings] == [[["Grad-CAM", "0.50"]]]
 
 

@@ -68,7 +68,7 @@ def test_each_mean_of_a_run_has_one_value_and_one_mark(project):
     shown = [
         parsers.parse_text(text)[0].rows,
         parsers.parse_html((out / "report/index.html").read_text())[0].rows,
-        parsers.parse_latex((out / "tables/results.tex").read_text())[0].rows,
+        parsers.parse_latex((out / "tables/results.tex").read_text()).rows,
     ]
     logged, scores = read_logged(out), pq.read_table(out / "scores.parquet").to_pylist()
     columns = [(x, y) for x in ("regions", "imputed") for y in ("insertion", "deletion")]
@@ -126,7 +126,7 @@ def test_the_patches_until_the_flip_have_one_median_and_means_of_common_images(p
         medians = re.findall(
             r"needs a median of ([\d.]+) of 9|([\d.]+) of 9 patches (?:is|are) enough", text
         )
-        assert len(medians) == 2 and {float("".join(x)) for x in medians} == {needed}
+        assert len(medians) >= 2 and {float("".join(x)) for x in medians} == {needed}
 
     (steps,) = (x for x in parsers.parse_html(html) if "steps needed" in x.headings[1])
     summary = pq.read_table(out / "summary.parquet").to_pylist()

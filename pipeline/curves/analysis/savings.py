@@ -178,7 +178,7 @@ class _NeededRows:
                 and scores.row_columns["confidence"].take(row_n).null_count < len(row_n)
             ):
                 order = group.order_fingerprint if group.records_orders else group.name.method
-                identity = order, *map(group.key.get, ("objective", *SETUP_LABELS))
+                identity = order, *map(group.key.get, ("objective", "masking", *SETUP_LABELS))
                 rating = -n_measured, not group.has_own_masking, group.index
                 candidates.setdefault(identity, []).append(rating)
         return [self.scored_rows.groups[x] for x in sorted(min(y)[-1] for y in candidates.values())]
