@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from pathlib import Path, PurePosixPath
 
-from pixel_quorum import UsageError
 from pixel_quorum.data.classes.class_matching import load_imagenet_spellings, match_class_names
 from pixel_quorum.data.classes.labels import (
     AmbiguousLabelError,
@@ -85,10 +84,7 @@ def _of_folders(images: str) -> tuple[str, str, str]:
     roles = infer_directory_roles(Counter(folders))
     said = [(roles[folder].split, next(iter(roles[folder].classes), "")) for folder in folders]
     shown = ", ".join(f"`{image}`" for image in images.split())
-    try:
-        index = index_class_directories({name for _, name in said} - {""}, "dataset.labels", None)
-    except UsageError:
-        return shown, "refused until `dataset.labels` says whether they are numbers or names", ""
+    index = index_class_directories({name for _, name in said} - {""}, "dataset.labels", None)
     named = [f"{name} ({index[name]})" if name else "none" for _, name in said]
     return shown, ", ".join(named), ", ".join(split for split, _ in said if split)
 

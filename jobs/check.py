@@ -49,7 +49,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.data.summary import state_images
     from pixel_quorum.inference.answers import check_answer_fits_model
     from pixel_quorum.preflight.checks import check_model_and_data
-    from pixel_quorum.preflight.label_check import check_labels, raise_if_run_stops
+    from pixel_quorum.preflight.label_check import needs_class_order, resolve_facts
     from pixel_quorum.preflight.mixed_precision import check_precision
     from pixel_quorum.preflight.sampling import draw_from_all_classes
     from pixel_quorum.runtime.run.session import RunSession
@@ -59,7 +59,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.studies.base.work import build_methods, match_dataset
 
     config = read_options(CheckConfig, settings)
-    gaps, measured, refusal = {}, {}, None
+    gaps, measured, refusal, needs_labels = {}, {}, None, True
     with RunSession("curves", StopSignal(), record=lambda *_: None) as session:
         model = session.model.load(settings, choose_device())
         data, model, _ = match_dataset(settings, build_dataset(settings), model)
@@ -69,6 +69,7 @@ def main(settings: dict[str, Any]) -> None:
         try:
             evaluation, work = check_main_job(settings, session, list_optional_methods())
             settings = {**settings, "methods": evaluation["methods"]}
+            needs_labels = needs_class_order(evaluation, work)
             print(state_work(evaluation, work).format_text(), end="\n\n", flush=True)
             for scoring in cast("CurvesWork", work).scorings:
                 gaps |= dict.fromkeys(scoring.metric_list.describe_gaps())
@@ -91,13 +92,14 @@ def main(settings: dict[str, Any]) -> None:
         answer=answer,
         target=config.target,
     )
-    result = check_labels(settings, model, data)
-    report.facts |= result.report.facts | {name: fact.text for name, fact in measured.items()}
-    report.warnings += [*gaps, *result.report.warnings]
+    result = resolve_facts(settings, model, data, needs_labels=needs_labels)
+    report.facts |= result.facts | {name: fact.text for name, fact in measured.items()}
+    report.warnings += filter(None, [*gaps, result.question])
     print(report.format_text(), flush=True)
     if refusal:
         raise refusal
-    raise_if_run_stops(settings, model, data, result)
+    if result.stops:
+        raise result.build_error()
     if not report.warnings:
         print("\nThere are no warnings.")
 

@@ -4,7 +4,7 @@ With train=true, the means are then trained as a classifier head. Choose a model
 for that, because a larger scale fits the training images too closely.
 
 Without names=true, every class needs an image. To classify with the prototypes, pass the file to
-another command, together with the same settings of the model:
+another command, together with the encoder. The file records the scale, pooling and preprocessing:
 
     pixel-quorum prototypes model.name=vit_small_patch14_dinov2 dataset.name=mine \\
         dataset.shards=/data/train-000000.tar out=prototypes.safetensors
@@ -49,7 +49,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.data import build_dataset
     from pixel_quorum.data.summary import summarize_dataset
     from pixel_quorum.models.dual_encoder import DualEncoder
-    from pixel_quorum.models.prototypes import CLASS_NAMES_KEY
+    from pixel_quorum.models.prototypes import CLASS_NAMES_KEY, TRAINING_KEY
 
     from .training.features import extract_labelled_features
     from .training.prototypes import compute_prototypes, train_prototypes
@@ -67,16 +67,17 @@ def main(settings: dict[str, Any]) -> None:
     data = build_dataset(settings)
     print(summarize_dataset(data), flush=True)
     embeddings_MD, labels_M, n_skipped = extract_labelled_features(embedder, data, embedder.logits)
-    metadata = None
+    training = dual_encoder.describe_training(embedder)
+    metadata = {TRAINING_KEY: json.dumps(training)}
     if config.names:
         classes_K, labels_M = labels_M.unique(return_inverse=True)
         if classes_K.max() >= len(names := data.names() or ()):
             raise UsageError("names=true: Some classes have no name. Set dataset.class_names.")
-        metadata = {CLASS_NAMES_KEY: json.dumps([names[label] for label in classes_K.tolist()])}
+        metadata[CLASS_NAMES_KEY] = json.dumps([names[label] for label in classes_K.tolist()])
     prototypes_KD = compute_prototypes(embeddings_MD, labels_M, centre=config.centre)
     if config.train:
         prototypes_KD = train_prototypes(
-            prototypes_KD, embeddings_MD, labels_M, scale=dual_encoder.scale
+            prototypes_KD, embeddings_MD, labels_M, scale=training["scale"]
         )
     write_output(str(out), safetensors.torch.save({"prototypes": prototypes_KD}, metadata))
     n_classes, width = prototypes_KD.shape

@@ -24,7 +24,7 @@ target: label
 dataset:
   per_class: 1
   seed: 0
-model:  # `pixel-quorum prototypes` must get the same settings.
+model:  # These are the settings that `pixel-quorum prototypes` gets.
   name: resnet18.a1_in1k
   pooled: true
   scale: 30

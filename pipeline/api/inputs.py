@@ -24,9 +24,11 @@ from ..models.colours import Colours, Palette
 from ..models.examination import UnreadableInputError
 from ..models.exported import ExportedNetwork, is_exported_graph
 from ..models.functions import FunctionOf
+from ..models.inner_normalisation import find_inner_zero
 from ..models.layers import get_module_device
 from ..models.loading import complete_class_names, unwrap_module
 from ..models.logits_adapter import LogitsOf
+from ..models.questions import QuestionNetwork
 from ..models.saved_program import PROGRAM_PLUGIN, SavedProgram
 from ..models.text_models import is_multimodal_processor, wrap_text_model
 from ..models.timm import read_preprocessing
@@ -255,11 +257,16 @@ def _build_model_from_module(
     palette = None if uses_timm_config else _find_palette(transform, images, tensors, preprocessing)
 
     adapted_module, output = adapt_module(module, input_size, output, tensors[0])
+    device, inner_zero = get_module_device(module), []
+    takes_pixels = not any(preprocessing["mean"]) and all(x.min() >= 0 for x in tensors)
+    if takes_pixels and not isinstance(adapted_module, QuestionNetwork):
+        inner_zero = find_inner_zero(adapted_module, device, input_size)
     model = Model(
         module=adapted_module,
+        inner_zero=inner_zero,
         preprocessing=preprocessing,
         palette=palette,
-        device=get_module_device(module),
+        device=device,
         name=type(module).__name__,
         output=output,
         sources=dict.fromkeys(

@@ -5,7 +5,8 @@ from collections.abc import Sequence
 from torch import Tensor, nn
 
 from ..core.facts import Source
-from ..models import ImagePreprocessor, OutputKind, functions, transformers, transformers_utils
+from ..errors import UsageError
+from ..models import ImagePreprocessor, OutputKind, functions, transformers_utils
 from ..models.examination import examine_network
 from ..models.functions import FunctionOf, resize_for_patch_grids
 from ..models.layers import make_example_image
@@ -14,7 +15,6 @@ from ..models.tasks import torchvision_detectors
 from ..models.tasks.transformers_tasks import CLASSIFICATION_TASK, find_network_task
 from ..models.timm import read_label_names
 from ..models.torchvision import read_detector_preprocessing
-from .caller_warnings import warn_caller
 from .transforms import Transform
 
 MODULE_CONFIG = Source("assumed", "the module's pretrained_cfg")
@@ -77,7 +77,7 @@ def find_default_transform(module: nn.Module, has_pil_images: bool) -> Transform
     """Find the preprocessing that belongs to a module, for a caller who passed no transform.
 
     It is the resizing of a torchvision detector or a plain function, or the image processor of a
-    transformers module. A missing processor is replaced by a default, with a warning. Without PIL
+    transformers module. A missing processor raises UsageError. Without PIL
     images, only a saved processor is returned. All other modules give None.
     """
     if isinstance(module, torchvision_detectors.DETECTOR_CLASSES):
@@ -90,10 +90,10 @@ def find_default_transform(module: nn.Module, has_pil_images: bool) -> Transform
 
 
 def _find_transformers_transform(module: nn.Module, has_pil_images: bool) -> Transform | None:
-    """Return the module's saved image processor, or else a default preprocessing with a warning.
+    """Return the module's saved image processor, or raise UsageError.
 
     For a task other than classification, the result is a transform that reproduces the processor.
-    Without a processor and without PIL images, the result is None and there is no warning.
+    Without a processor and without PIL images, the result is None.
     """
     processor = transformers_utils.load_image_processor(module, is_needed=has_pil_images)
     if processor is not None:
@@ -103,11 +103,7 @@ def _find_transformers_transform(module: nn.Module, has_pil_images: bool) -> Tra
         return ImagePreprocessor(task.read_preprocessing(processor))
     if not has_pil_images:
         return None
-    preprocessing = transformers.build_default_preprocessing(module.config)
-    height, width = preprocessing["input_size"][1:]
-    warn_caller(
-        "model: The model has no saved image processor, so images are resized to "
-        f"{height} x {width} and scaled to the range from -1 to 1. If the model was trained with "
-        "other preprocessing, pass transform=<its image processor>."
+    raise UsageError(
+        "model: The model has no saved image processor, so its preprocessing is unknown. Pass "
+        "transform=<the image processor of its training>."
     )
-    return ImagePreprocessor(preprocessing)

@@ -11,10 +11,10 @@ from ..models import ImagePreprocessor
 from ..models.colours import COLOURS_KEY
 from ..models.loading import unwrap_module
 from ..models.own_preprocessing import DEFAULT_PREPROCESSING, remove_imagenet_crop
-from ..models.settings import advise_on_keys, check_model_settings
-from ..models.sources import IMAGE_PROCESSOR, describe_release
+from ..models.settings import check_model_settings
+from ..models.sources import FIXED_SIZE, IMAGE_PROCESSOR, describe_release
 from ..models.timm import read_preprocessing
-from ..models.transformers_utils import NO_PROCESSOR, is_transformers_model
+from ..models.transformers_utils import is_transformers_model
 from .caller_warnings import warn_caller
 from .data_configs import DataConfig, are_equal_values, infer_data_config
 from .dataset_objects import StoredDataset
@@ -138,18 +138,13 @@ def _read_module_config(
     has_normalisation = {"mean", "std"} <= overrides.keys()
     transform = find_default_transform(module, has_pil_images=not has_normalisation)
     if config := transform and infer_data_config(transform):
-        source = NO_PROCESSOR if isinstance(transform, ImagePreprocessor) else IMAGE_PROCESSOR
+        source = FIXED_SIZE if isinstance(transform, ImagePreprocessor) else IMAGE_PROCESSOR
         return config, dict.fromkeys(config, source), transform
     if has_normalisation or (overrides and not is_transformers_model(module)):
         config, sources = remove_imagenet_crop(
             DEFAULT_PREPROCESSING | overrides, dict.fromkeys(overrides, GIVEN)
         )
         assumed = {key: value for key, value in config.items() if key not in overrides}
-        if not has_normalisation:
-            warn_caller(
-                "model: This module does not specify its normalisation, so ImageNet's is assumed. "
-                f"Pass your transform, or {advise_on_keys(assumed)}."
-            )
         return DEFAULT_PREPROCESSING | assumed, sources, None
     raise UsageError(
         "model: This module does not specify how its images are preprocessed. Pass "

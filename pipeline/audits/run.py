@@ -111,10 +111,11 @@ class _Audit:
         with collect_warnings(*SETUP_LOGGERS) as warnings:
             model = session.load_model(settings)
             from ..models.prediction_table import TableModel
+            from ..preflight.label_check import TIME_LIMIT_WARNING
             from .evidence.build import build, choose_masking
             from .verdict.steps import (
                 build_table_work,
-                check_classes,
+                check_renamed_folders,
                 check_threshold,
             )
 
@@ -125,12 +126,13 @@ class _Audit:
                 work = build(settings, model=model)
         work.check_settings()
         check_threshold(settings["threshold"], model)
-        warnings += check_classes(settings, work)
+        warnings += check_renamed_folders(settings, work)
         images = format_count(self._n_images, "images")
         if not self._is_counted:
             images = f"{self._n_images} or more images"
         print(f"{work.data.name}: {images}, {model.name}", flush=True)
-        warnings += [work.classes.warning, *session.model.check_labels(settings, work)]
+        check = session.model.resolve_facts(settings, work)
+        warnings += [work.classes.warning, check.question, TIME_LIMIT_WARNING * check.is_cut_short]
         session.lock_run_directory(settings)
         record_command([settings])
         self.settings = settings

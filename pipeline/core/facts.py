@@ -5,11 +5,16 @@ They are stored with the rows and shown to the user. No fingerprint depends on t
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal, NamedTuple
 
-SourceKind = Literal["assumed", "unknown", "recorded", "given"]
-"""`unknown` occurs only for files that store no sources."""
+SourceKind = Literal["assumed", "confirmed", "recorded", "given", "unknown"]
+"""The state of a fact. `assumed` is a guess, and `confirmed` is a guess that labels have supported.
+
+`unknown` occurs only for files that store no sources.
+"""
+INPUT_CONFIRMED_KEY = "is_input_confirmed"
+"""The setting that tells the workers that the preprocessing is confirmed. No user sets it."""
 
 INPUT_FACTS = (
     "transform", "colour", "resize", "interpolation", "crop", "scale", "mean", "std", "black",
@@ -61,7 +66,7 @@ class Fact:
 
     Attributes:
         value: The fact as plain values, which JSON can store.
-        source: Whether the user gave it, the model records it, or it is assumed.
+        source: Its state.
         origin: A noun phrase that says where it comes from.
         settings: The settings that replace it. An assumed fact lists only the missing settings.
     """
@@ -76,6 +81,14 @@ class Fact:
     def is_assumed(self) -> bool:
         """Whether neither the user nor the model has stated this fact."""
         return self.source == "assumed"
+
+
+def confirm_input(facts: Mapping[str, Fact]) -> dict[str, Fact]:
+    """Mark the guessed steps of the preprocessing as confirmed."""
+    return {
+        name: replace(fact, source="confirmed") if name in INPUT_FACTS and fact.is_assumed else fact
+        for name, fact in facts.items()
+    }
 
 
 def encode_facts(facts: Mapping[str, Fact]) -> dict[str, dict[str, Any]]:
@@ -155,6 +168,13 @@ def describe_input(
         values = [float(value) for value in config[key]]
         facts[key] = state((values, f"{key} {_format_channel_values(values)}"), key)
     return facts
+
+
+def describe_inner_mean(zero: Sequence[float], std: Sequence[float]) -> Fact:
+    """Describe the mean that a network subtracts itself, given the input that it turns into 0."""
+    mean = [value * std[0] for value in zero]
+    text = f"mean {_format_channel_values(mean)} inside the network"
+    return Fact(value=mean, text=text, source="recorded", origin="the network")
 
 
 def name_zero(facts: Mapping[str, Fact]) -> str:

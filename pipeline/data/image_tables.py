@@ -392,12 +392,12 @@ def _parse_features(schema: pa.Schema) -> Mapping[str, Any]:
 
 @cache
 def _decode_features(encoded: bytes) -> Mapping[str, Any]:
-    """Parse the metadata of `datasets`. The cache keeps the warning from being repeated."""
+    """Parse the metadata of `datasets`. The cache keeps the remark from being repeated."""
     try:
         metadata = json.loads(encoded)
         features = metadata.get("info", {}).get("features") or {}
     except (ValueError, AttributeError) as error:
-        logger.warning(
+        logger.info(
             "dataset.path: The Hugging Face metadata of a table is unreadable (%s), so the class "
             "names in it are not used. Save the table again, or set dataset.class_names.",
             error,

@@ -25,7 +25,6 @@ from .classes.class_names import (
     read_class_names,
 )
 from .classes.labels import parse_label_value
-from .folders.folder_layout import ClassLevel
 from .listings import shared_listing
 from .parsing.text_reading import read_optional_text
 from .samples import Sample
@@ -99,11 +98,6 @@ class ShardClasses(ShardSource):
         dataset = copy(self)
         dataset.__dict__["_known_own_names"] = list(names)
         return dataset
-
-    def list_open_class_levels(self) -> list[ClassLevel]:
-        """Return the levels of directories among which the classes still have to be chosen."""
-        layout = self.get_folder_layout() if self.class_level is None else None
-        return layout.class_levels if layout and len(layout.class_levels) > 1 else []
 
     def list_annotated_classes(self, unknown: Collection[int], n_unnamed: int) -> list[int]:
         """Return the classes that the labels cover, without the label columns in `unknown`.

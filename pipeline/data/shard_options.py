@@ -48,6 +48,7 @@ class ShardOptions:
     class_level: int | None = setting(None, at_least(0), later=True)
     # The model's output for each label in turn, such as [2,0,1], or -1 if it has none. label+1 or
     # label-1 shifts all labels. null matches the classes by name, or else by number.
+    # label confirms the present order, and [] leaves the labels out.
     class_outputs: list[int] | str | None = setting(None, later=True)
     # Take the classes of a folder or archive from file names such as beagle_12.jpg or cat.7.jpg.
     class_in_name: bool = setting(False, later=True)

@@ -258,7 +258,7 @@ class Shards(ShardClasses, ShardSplits):
                 boxes = read_json_fields(index, positions, "boxes")
                 positions = positions[np.array(list(map(bool, boxes)), dtype=bool)]
             if index.skipped_files_warning and not has_warned:
-                logger.warning("%s: %s", index.shard, index.skipped_files_warning)
+                logger.info("%s: %s", index.shard, index.skipped_files_warning)
                 has_warned = True
             for ref in () if is_image_clear else find_samples_with_several_images(index, positions):
                 check_other_images_are_masks(ref)

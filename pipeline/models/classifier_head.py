@@ -140,7 +140,7 @@ def split_classifier(module: nn.Module, x_BCHW: Tensor, min_classes: int = 2) ->
                 raise
             cause = format_one_line(error)
     if cause:
-        logger.warning(
+        logger.info(
             "The network fails when it runs without its last linear layer (%s). Its logits "
             "therefore serve as its features, and it cannot be repaired.",
             cause,

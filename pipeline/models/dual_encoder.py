@@ -1,9 +1,10 @@
 """Turn any image encoder into a classifier, with class prototypes from a file."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, Self
 
-from torch import nn
+from torch import Tensor, nn
 
 from ..core.components import limits
 from ..core.components.limits import above, setting
@@ -14,9 +15,12 @@ from .classifier_head import split_classifier
 from .layers import make_example_image
 from .loading import hash_weights, prepare_model, run_trial_forward
 from .model import Model
-from .prototypes import Prototypes, read_prototype_names, read_prototypes
+from .prototypes import Prototypes, read_prototype_names, read_prototype_training, read_prototypes
 from .settings import Device, OutputKind, Plugins, check_model_settings
 from .sources import IMAGE_PROCESSOR, OUTPUT_KEY, assign_sources
+
+DEFAULT_SCALE = 100.0
+HEAD_FILE = Source("recorded", "the file of prototypes")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,12 +36,14 @@ class DualEncoder:
     name: str
     # A .npy, .npz, .safetensors or .pt file with one float matrix (classes, embedding width).
     prototypes: str
-    # The factor of the logits. Use 100 for CLIP, or 1 if the file's rows are already scaled.
-    scale: float = setting(100.0, above(0))
+    # The factor of the logits. Use 1 if the file's rows are already scaled. null takes the value
+    # that the file records, or else CLIP's 100.
+    scale: float | None = setting(None, above(0))
     # Whether to scale the file's rows to unit length.
     normalise: bool = True
-    # Whether to remove the encoder's classifier head and use its input as the embedding.
-    pooled: bool = False
+    # Whether to remove the encoder's classifier head and use its input as the embedding. null
+    # takes the value that the file records, or else false.
+    pooled: bool | None = None
     # The source of the weights: hub (the released weights), a .safetensors or .pth file,
     # package:<name>, random, or a pretrained tag of open_clip.
     weights: str = "hub"
@@ -69,6 +75,32 @@ class DualEncoder:
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
         """Load the encoder, and attach the prototypes as its head."""
         rows_KD = read_prototypes(self.prototypes)
+        training = read_prototype_training(self.prototypes)
+        loader = self._complete_settings(training)
+        model = loader._load_with_rows(rows_KD, device, precision, plugins)
+        recorded = training.get("preprocessing", {}).keys() - self.preprocessing.keys()
+        model.sources.update(dict.fromkeys(recorded, HEAD_FILE))
+        if names := read_prototype_names(self.prototypes):
+            model = replace(model, class_names=names)
+        return check_prototype_head(model, self.name)
+
+    def describe_training(self, embedder: Model) -> dict[str, Any]:
+        """Return the settings that a file of prototypes records, given a result of `embedder`."""
+        scale, pooled = self.scale or DEFAULT_SCALE, bool(self.pooled)
+        return {"scale": scale, "pooled": pooled, "preprocessing": embedder.preprocessing}
+
+    def _complete_settings(self, training: Mapping[str, Any]) -> Self:
+        """Take each setting that the user has left open from the file of prototypes."""
+        return replace(
+            self,
+            scale=self.scale or training.get("scale"),
+            pooled=training.get("pooled") if self.pooled is None else self.pooled,
+            preprocessing={**training.get("preprocessing", {}), **self.preprocessing},
+        )
+
+    def _load_with_rows(
+        self, rows_KD: Tensor, device: Device, precision: str, plugins: Plugins
+    ) -> Model:
         encoder, preprocessing, source = self._load_encoder(plugins)
         embedding_1D = run_trial_forward(encoder, make_example_image(preprocessing["input_size"]))
         if embedding_1D.shape[1] != rows_KD.shape[1]:
@@ -76,17 +108,14 @@ class DualEncoder:
                 f"model.prototypes={self.prototypes!r} has shape {tuple(rows_KD.shape)}, but an "
                 f"embedding of {self.name} has shape (1, {embedding_1D.shape[1]}). Create the "
                 "prototypes with this encoder and the same model.pooled, which is now "
-                f"{str(self.pooled).lower()}."
+                f"{str(bool(self.pooled)).lower()}."
             )
-        head = Prototypes(rows_KD, scale=self.scale, normalise=self.normalise)
+        head = Prototypes(rows_KD, scale=self.scale or DEFAULT_SCALE, normalise=self.normalise)
         module: Any = attach_prototypes(encoder, head)
         if isinstance(encoder, transformers_encoders.ImageEncoder):
             # The architecture then identifies the network, independently of its directory.
             module.pretrained_cfg = encoder.pretrained_cfg
-        model = self._prepare(module, preprocessing, source, device, precision)
-        if names := read_prototype_names(self.prototypes):
-            model = replace(model, class_names=names)
-        return check_prototype_head(model, self.name)
+        return self._prepare(module, preprocessing, source, device, precision)
 
     def embedder(
         self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()

@@ -1,7 +1,6 @@
 """Turn a network with loaded weights into a `Model`. Every model loader ends with this step."""
 
 import hashlib
-import logging
 import sys
 from collections.abc import Callable, Sequence
 from difflib import get_close_matches
@@ -30,7 +29,6 @@ from .merged_layers import MergedNetwork
 from .model import Model
 from .outputs import describe_non_finite_logits, expand_binary_logit
 from .questions import QuestionNetwork
-from .recorded_options import log_once
 from .settings import PRECISION_DTYPES, Device, OutputKind, check_class_count
 from .sources import OUTPUT_KEY, Sources
 
@@ -134,14 +132,7 @@ def complete_class_names(
             return [f"not {names[0]}", names[0]]
         n_logits = 2
     n_logits = n_logits or count_last_outputs(module)
-    if len(names) == n_logits:
-        return names
-    log_once(
-        logging.WARNING,
-        f"The model records {len(names):,} class names, but has {n_logits:,} outputs, so the names "
-        "are not used.",
-    )
-    return ()
+    return names if len(names) == n_logits else ()
 
 
 def count_last_outputs(module: nn.Module) -> int:

@@ -11,7 +11,7 @@ import torch
 from torch import Tensor, fx, nn
 
 from ..core.components import suggest_names
-from ..core.facts import Fact, Source, describe_input
+from ..core.facts import TRANSFORM_KEY, Fact, Source, describe_inner_mean, describe_input
 from ..errors import UsageError
 from .cam_layers import CamLayers, UnplacedMapsError, find_cam_layers
 from .classifier_head import ActivatedHead, BodyAndHead, split_classifier
@@ -41,6 +41,8 @@ class Model:
         preprocessing: A timm data config: input_size, interpolation, mean, std, crop_pct and
             crop_mode.
         palette: What the user's transform makes of colours, if the mean and std do not tell.
+        inner_zero: The input that the network's own normalisation turns into 0, for each channel.
+            `masking=zero` fills with it. It is empty unless `explain` has found such a step.
         device: The device that holds the weights.
         name: The name in rows and figures. It identifies the weights, as `resnet18.a1_in1k` does.
         weights_hash: A hash of the weights, which is part of every row's fingerprint.
@@ -62,6 +64,7 @@ class Model:
     module: nn.Module
     preprocessing: dict[str, Any]
     palette: Palette | None = None
+    inner_zero: Sequence[float] = ()
     device: torch.device = field(default_factory=lambda: torch.device("cpu"))
     name: str = ""
     weights_hash: str = ""
@@ -170,10 +173,24 @@ class Model:
         facts = mention_crop_rounding(
             describe_input(self.preprocessing, self.sources, MODEL_OBJECT, palette)
         )
+        if self.inner_zero:
+            facts["mean"] = describe_inner_mean(self.inner_zero, self.preprocessing["std"])
         if isinstance(self.module, QuestionNetwork):
             return facts
         source = self.sources.get(OUTPUT_KEY)
         return facts | describe_output(self.module, self.output, source, self._example_logits_1K)
+
+    def is_guessed(self, key: str) -> bool:
+        """Check whether neither the user nor the model has stated a key of the preprocessing.
+
+        Args:
+            key: A key of `preprocessing`, such as `mean`.
+
+        Returns:
+            True for a guess. Nothing is guessed about inputs that the user's own code has prepared.
+        """
+        source = self.sources.get(key)
+        return TRANSFORM_KEY not in self.sources and source is not None and source.kind == "assumed"
 
     @property
     def skips_softmax(self) -> bool:

@@ -22,6 +22,7 @@ from .settings import Device, OutputKind, Plugins, check_model_settings
 from .sources import describe_release
 from .weight_files.checkpoint_copies import CheckpointCopy
 from .weight_files.loading_code import format_call
+from .weight_files.normalising_buffers import read_normalisation
 from .weight_files.release_files import find_file_release
 from .weight_files.weight_matching import WeightsMismatchError, load_matching_weights
 from .weight_files.weights import read_weights
@@ -63,9 +64,10 @@ class OwnNetwork:
 
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
         """Build the network and load its weights."""
-        recorded = RecordedOptions.read(self.weights)
-        kwargs = self._select_recorded_kwargs(recorded, plugins)
+        kwargs = self._select_recorded_kwargs(RecordedOptions.read(self.weights), plugins)
         module, _ = self._create_network_with_weights(plugins, kwargs)
+        normalises = read_normalisation([*module.named_buffers(), *module.named_parameters()])
+        recorded = RecordedOptions.read(self.weights, applies_buffers=not normalises)
         variant = {key: value for key, value in kwargs.items() if key not in CLASS_COUNT_ARGUMENTS}
         mark_architecture(module, self.name, variant)
         preprocessing, sources = self._complete_preprocessing(recorded)
@@ -82,7 +84,7 @@ class OwnNetwork:
             class_names=recorded.class_names,
             sources=sources,
         )
-        recorded.announce(model, kwargs)
+        recorded.announce(model)
         model.recorded_kwargs.update(variant)
         return model
 

@@ -7,6 +7,7 @@ names.
 
 import json
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import torch
@@ -20,6 +21,7 @@ from ..errors import UsageError
 from .weight_files.legacy_format import load_tensors
 
 CLASS_NAMES_KEY = "prototype_names"
+TRAINING_KEY = "prototype_training"
 PROTOTYPE_FILE_ADVICE = "Give a .npy, .npz, .safetensors or .pt file with one (K, D) float matrix."
 
 
@@ -86,10 +88,19 @@ def read_prototypes(path: str) -> Tensor:
 
 def read_prototype_names(path: str) -> list[str]:
     """Return the class names that `pixel-quorum prototypes names=true` has stored, if any."""
+    return json.loads(_read_metadata(path).get(CLASS_NAMES_KEY, "[]"))
+
+
+def read_prototype_training(path: str) -> dict[str, Any]:
+    """Return the scale, the pooling and the preprocessing of `pixel-quorum prototypes`, if any."""
+    return json.loads(_read_metadata(path).get(TRAINING_KEY, "{}"))
+
+
+def _read_metadata(path: str) -> dict[str, str]:
     if Path(path).suffix != ".safetensors":
-        return []
+        return {}
     with safe_open(path, "pt") as file:
-        return json.loads((file.metadata() or {}).get(CLASS_NAMES_KEY, "[]"))
+        return file.metadata() or {}
 
 
 def _load_tensors(path: str) -> dict[str, Tensor]:

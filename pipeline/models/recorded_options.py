@@ -78,19 +78,26 @@ class RecordedOptions:
     unread: dict[str, str] = field(default_factory=dict)
 
     @classmethod
-    def read(cls, source: str | None, architecture: str | None = None) -> Self:
+    def read(
+        cls, source: str | None, architecture: str | None = None, *, applies_buffers: bool = False
+    ) -> Self:
         """Read the options of `model.weights`. There are none unless that setting is a file.
 
         `architecture` is given for a library's network. A file beside the checkpoint is skipped if
-        it describes another one. Such a network also lacks the wrapper that may have normalised its
-        input in training, so that wrapper's mean and std become its preprocessing.
+        it describes another one. A wrapper may have normalised the input in training. Its mean and
+        std become the preprocessing of such a network, and of any other with `applies_buffers`.
         """
         path = Path(split_source(source or "")[0])
         if not path.is_file():
             return cls()
         entries = read_checkpoint_entries(str(path))
         buffers = entries.pop(BUFFERS_KEY, None)
-        options = cls([*([buffers] if buffers and architecture else []), *iter_sections(entries)])
+        options = cls(
+            [
+                *([buffers] if buffers and (architecture or applies_buffers) else []),
+                *iter_sections(entries),
+            ]
+        )
         # A later training may have overwritten the files beside the checkpoint.
         if not entries.keys() & {"args", "hyper_parameters"}:
             for file, values in read_options_beside(path).items():
@@ -187,8 +194,8 @@ class RecordedOptions:
         """Return the source of each recorded key of a data config."""
         return dict.fromkeys(self._read_preprocessing(n_channels), CHECKPOINT)
 
-    def announce(self, model: Model, kwargs: Mapping[str, Any]) -> None:
-        """Log the recorded options that a model got, and those that the settings override.
+    def announce(self, model: Model) -> None:
+        """Name the recorded options that the settings override.
 
         Raises:
             UsageError: If the model's preprocessing has a guess in place of a recorded value.
@@ -200,23 +207,9 @@ class RecordedOptions:
         recorded = self._read_preprocessing(used["input_size"][0])
         self._refuse_guesses(model)
         overridden = {key: value for key, value in recorded.items() if used[key] != value}
-        applied = {**kwargs, **{key: used[key] for key in recorded if key not in overridden}}
-        assumed_keys = {key for key, source in model.sources.items() if source.kind == "assumed"}
-        assumed = {key: value for key, value in used.items() if key in assumed_keys}
-        if self.class_names and self.class_names == list(model.class_names):
-            applied["classes"] = (
-                f"({', '.join(self.class_names[:5])}{', ...' * (model.n_classes > 5)})"
-            )
-        if not applied and not overridden:
-            return
-        source = "".join(f" or {file.name}" for file in self.files)
-        groups = {
-            f"Applying the options that the checkpoint{source} records": applied,
-            "The settings override these recorded options": overridden,
-            "These values are not recorded, so they are assumed": assumed,
-        }
-        sentences = [f"{text}: {format_options(group)}." for text, group in groups.items() if group]
-        log_once(logging.INFO, " ".join(sentences))
+        if overridden:
+            options = format_options(overridden)
+            log_once(logging.INFO, f"The settings override these recorded options: {options}.")
 
     def _refuse_guesses(self, model: Model) -> None:
         """Ask for each unread key of the preprocessing that the settings do not give."""

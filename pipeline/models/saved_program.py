@@ -1,7 +1,6 @@
 """Load a network that was saved together with its computation, by torch.export."""
 
 import hashlib
-import logging
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -23,9 +22,7 @@ from .loading import prepare_model
 from .model import Model
 from .own_preprocessing import DEFAULT_PREPROCESSING, remove_imagenet_crop
 from .recorded_options import RecordedOptions
-from .settings import Device, OutputKind, Plugins, advise_on_keys, check_model_settings
-
-logger = logging.getLogger(__name__)
+from .settings import Device, OutputKind, Plugins, check_model_settings
 
 PROGRAM_PLUGIN = "torch"
 """The entry of `plugins` that allows a saved program to be loaded."""
@@ -62,9 +59,7 @@ class GraphFile:
     ) -> Model:
         """Prepare the file's network like any other, with the options that its metadata records."""
         recorded = interpret_export_metadata(self.name, metadata)
-        preprocessing, sources = _complete_preprocessing(
-            self.name, self.preprocessing, input_size, recorded
-        )
+        preprocessing, sources = _complete_preprocessing(self.preprocessing, input_size, recorded)
         model = prepare_model(
             network,
             name=self.label or f"{Path(self.name).stem}@{file_hash[:8]}",
@@ -76,7 +71,7 @@ class GraphFile:
             class_names=recorded.class_names,
             sources=sources,
         )
-        recorded.announce(model, {})
+        recorded.announce(model)
         return model
 
 
@@ -133,12 +128,11 @@ class SavedProgram(GraphFile):
 
 
 def _complete_preprocessing(
-    path: str,
     overrides: dict[str, Any],
     input_size: tuple[int, ...] | None,
     recorded: RecordedOptions,
 ) -> tuple[dict[str, Any], dict[str, Source]]:
-    """Return a saved network's data config and its sources, and warn if the mean is assumed.
+    """Return a saved network's data config and its sources.
 
     `input_size` is the size (C, H, W) of the graph's input, in which 0 stands for any length.
     """
@@ -157,15 +151,4 @@ def _complete_preprocessing(
     if input_size and all(input_size[1:]):
         sources["input_size"] = SAVED_FILE
     sources |= dict.fromkeys(overrides, GIVEN)
-    preprocessing, sources = remove_imagenet_crop(preprocessing | known, sources)
-    if "mean" not in known:
-        logger.warning(
-            "model=%s: The file does not record its preprocessing, so images are %s to "
-            "%d x %d pixels and normalised with ImageNet's mean and std. If the network was "
-            "trained differently, %s, or pass `transform` in Python.",
-            path,
-            "stretched" if preprocessing["crop_mode"] == "squash" else "cropped",
-            *preprocessing["input_size"][1:],
-            advise_on_keys([key for key, source in sources.items() if source.kind == "assumed"]),
-        )
-    return preprocessing, sources
+    return remove_imagenet_crop(preprocessing | known, sources)

@@ -18,9 +18,8 @@ Sources = Mapping[str, Source]
 OUTPUT_KEY = "output"
 CHECKPOINT = Source("recorded", "the checkpoint")
 IMAGE_PROCESSOR = Source("recorded", "the model's image processor")
-FIXED_SIZE_SOURCES: Sources = dict.fromkeys(
-    ("input_size", "crop_mode"), Source("assumed", "the need for images of one size")
-)
+FIXED_SIZE = Source("assumed", "the need for images of one size")
+FIXED_SIZE_SOURCES: Sources = dict.fromkeys(("input_size", "crop_mode"), FIXED_SIZE)
 """Detectors and segmenters keep an image's aspect ratio in their libraries, but not in a batch."""
 MODEL_OBJECT = Source("given", "the model's loader")
 """The source of the values of a `Model` that the user's own code has built."""

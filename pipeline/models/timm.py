@@ -69,9 +69,6 @@ class TimmModel(ArchitectureSettings):
         name, recorded, kwargs = self._read_options()
         module: Any = self._create_network(name, kwargs, plugins)
         check_class_count(getattr(module, "num_classes", None), self.output or "softmax")
-        knows_mean = "mean" in self.preprocessing or recorded.find_typed(["mean"], object)
-        if name == self.name and not (knows_mean or self._file_release):
-            _warn_if_normalisation_is_ambiguous(name, self.weights)
         defaults = read_preprocessing(module, self._file_release)
         preprocessing = recorded.update_preprocessing(defaults)
         if "img_size" in self.kwargs and module.pretrained_cfg.get("fixed_input_size"):
@@ -105,7 +102,7 @@ class TimmModel(ArchitectureSettings):
             is_trusted=type(module).__module__.startswith("timm."),
             sources=sources | {OUTPUT_KEY: self.choose_output_source(output_source)},
         )
-        recorded.announce(model, kwargs)
+        recorded.announce(model)
         model.recorded_kwargs.update(kwargs)
         return model
 
@@ -163,7 +160,9 @@ class TimmModel(ArchitectureSettings):
     def _read_options(self) -> tuple[str, RecordedOptions, dict[str, Any]]:
         """Return the release, the checkpoint's options, and the arguments that these add."""
         name = self.name.removeprefix("timm/")
-        recorded = RecordedOptions.read(self.weights, None if ":" in name else name.split(".")[0])
+        recorded = RecordedOptions.read(
+            self.weights, None if ":" in name else name.split(".")[0], applies_buffers=True
+        )
         name = find_release_name(find_recorded_release(name, recorded), self.weights)
         input_size = self.preprocessing.get("input_size")
         return name, recorded, read_recorded_kwargs(name, recorded, self.kwargs, input_size)
@@ -200,7 +199,7 @@ class TimmModel(ArchitectureSettings):
         """Return whether the weights are those of an ImageNet release, or random ones in its place.
 
         A file counts only if `find_file_release` recognises it. A directory or repository outside
-        timm's own counts if its configuration names a release, and a message says so.
+        timm's own counts if its configuration names a release.
         """
         config = module.pretrained_cfg
         has_release_head = module.num_classes == config.get("num_classes") == N_IMAGENET_CLASSES
@@ -217,16 +216,7 @@ class TimmModel(ArchitectureSettings):
         if ":" not in self.name or self.name.partition(":")[2].startswith("timm/"):
             return True
         release = f"{config['architecture']}.{config.get('tag')}"
-        if release not in timm.list_pretrained(release):
-            return False
-        logger.warning(
-            "model.name=%s: The configuration names the release %s and has no label_names, so "
-            "ImageNet's classes are assumed. If the model was fine-tuned on other classes, list "
-            "them as label_names in its config.json.",
-            self.name,
-            release,
-        )
-        return True
+        return release in timm.list_pretrained(release)
 
     def _build_default_label(self, module: Any, weights_hash: str) -> str:
         """Name the model. A hash is appended unless the name alone identifies the weights.
@@ -509,27 +499,6 @@ def find_release_name(name: str, weights: str) -> str:
 def _is_architecture_only(name: str) -> bool:
     """Return whether a name has neither a release tag nor a scheme such as `hf-hub:`."""
     return "." not in name and ":" not in name
-
-
-def _warn_if_normalisation_is_ambiguous(name: str, weights: str) -> None:
-    """Warn if the weights come from a file and the architecture's releases use different means.
-
-    There is no warning if `name` is more than a bare architecture, for example if it has a tag.
-    """
-    is_file = weights not in ("hub", "random") and not weights.startswith("package:")
-    if not is_file or not _is_architecture_only(name):
-        return
-    release_by_mean: dict[Any, str] = {}
-    for release in timm.list_pretrained(f"{name}.*"):
-        release_by_mean.setdefault(tuple(timm.get_pretrained_cfg(release).mean), release)  # type: ignore[union-attr]
-    if len(release_by_mean) > 1:
-        logger.warning(
-            "model.weights=%s: timm's releases of %s differ in mean and std, and the file does not "
-            "record them. Name the release that your weights are based on: %s.",
-            weights,
-            name,
-            " or ".join(f"model.name={release}" for release in release_by_mean.values()),
-        )
 
 
 def find_quickgelu_architecture(name: str) -> str | None:

@@ -1,5 +1,6 @@
 """Load classifiers, detectors and segmenters of torchvision by their name."""
 
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
@@ -112,7 +113,7 @@ class TorchvisionModel(ArchitectureSettings):
             has_imagenet_classes=is_classifier and n_classes == N_IMAGENET_CLASSES and has_release,
             sources=sources | {OUTPUT_KEY: self.choose_output_source(source)},
         )
-        recorded.announce(model, {})
+        recorded.announce(model)
         return model
 
     def load_network(self, plugins: Plugins = ()) -> nn.Module:
@@ -183,6 +184,7 @@ class TorchvisionModel(ArchitectureSettings):
         if release or self.weights == "random":
             return self._create_network(release), n_classes
         state = read_weights(self.weights, plugins)
+        state = _drop_stale_auxiliary_heads(state) if self.name in RENORMALISING_NETWORKS else state
         inferred_kwargs = self._infer_inception_kwargs(state)
         if self.name.startswith("vit_") and (file_release := self._find_releases()[1]):
             inferred_kwargs["image_size"] = file_release.meta["min_size"][0]
@@ -326,3 +328,10 @@ def read_detector_preprocessing(network: Any) -> dict[str, Any]:
     side = min(transform.min_size[-1], transform.max_size)
     width, height = transform.fixed_size or (side, side)
     return build_resize_config((3, height, width), interpolation="bilinear")
+
+
+def _drop_stale_auxiliary_heads(state: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Remove the auxiliary classifiers if only `fc` got new classes. Eval mode skips them."""
+    auxiliary = {name for name in state if re.search(r"(^|\.)(aux[12]|AuxLogits)\.", name)}
+    n_outputs = {len(x) for name, x in state.items() if name.endswith(("fc.bias", "fc2.bias"))}
+    return {name: x for name, x in state.items() if name not in auxiliary or len(n_outputs) < 2}

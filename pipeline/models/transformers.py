@@ -120,7 +120,7 @@ class TransformersModel:
             class_names=read_class_names(network.config),
             sources=self._list_sources(task, processor, recorded, preprocessing["input_size"][0]),
         )
-        recorded.announce(model, {})
+        recorded.announce(model)
         return model
 
     def load_network(self, plugins: Plugins = ()) -> torch.nn.Module:
@@ -195,7 +195,9 @@ class TransformersModel:
     @cached_property
     def _recorded(self) -> RecordedOptions:
         """The options of the checkpoint that `weights` names."""
-        return RecordedOptions.read(self.weights if self._has_weights_file else None)
+        return RecordedOptions.read(
+            self.weights if self._has_weights_file else None, applies_buffers=True
+        )
 
     @cached_property
     def _base_name(self) -> str:

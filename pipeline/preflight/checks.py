@@ -79,7 +79,7 @@ def check_model_and_data(
     if answer is not None:
         _check_answers(report, batch)
     elif model.output != "scalar":
-        check_label_range(report, batch.labels_B, n_classes=logits_BK.shape[1])
+        _check_label_range(report, batch.labels_B, n_classes=logits_BK.shape[1])
         if classes.warning:
             report.warnings.append(classes.warning)
     _check_network(report, model)
@@ -87,7 +87,7 @@ def check_model_and_data(
         report.facts["output"] = model.output
         return report
     if answer is None:
-        check_softmax(report, logits_BK, has_curves=True)
+        _check_softmax(report, logits_BK)
     # The images of a check have no donors, because these are drawn for a whole run.
     if own_fills := [masking for masking in maskings if not isinstance(masking, Donors)]:
         check_end_points(report, batch, own_fills, logits_BK)
@@ -143,7 +143,7 @@ def _check_answers(report: CheckReport, batch: CheckBatch) -> None:
         )
 
 
-def check_label_range(report: CheckReport, labels_B: Tensor, n_classes: int) -> None:
+def _check_label_range(report: CheckReport, labels_B: Tensor, n_classes: int) -> None:
     """Report the range of the labels, and warn if the model does not have the largest label."""
     labels = labels_B[labels_B >= 0].tolist()
     if not labels:
@@ -163,11 +163,6 @@ def _check_network(report: CheckReport, model: Model) -> None:
         report.facts["features"] = f"{model.n_features} features, followed by a linear classifier"
     else:
         report.facts["features"] = "none, because the network does not end in a linear classifier"
-    check_batching(report, model)
-
-
-def check_batching(report: CheckReport, model: Model) -> None:
-    """Warn if the model cannot process batches."""
     if getattr(model.module, "one_at_a_time", False):
         report.warnings.append(
             "Images are processed one at a time, which is slow. The network either does not accept "
@@ -215,7 +210,7 @@ def _tabulate_variants(report: CheckReport, batch: CheckBatch, logits_BK: Tensor
     report.tables.append(format_text_table(headers, rows))
 
 
-def check_softmax(report: CheckReport, logits_BK: Tensor, *, has_curves: bool) -> None:
+def _check_softmax(report: CheckReport, logits_BK: Tensor) -> None:
     """Report how confident the softmax is, and warn if it is nearly uniform or saturated."""
     probability_BK = logits_BK.softmax(1)
     top_probability = float(probability_BK.amax(1).mean())
@@ -227,10 +222,10 @@ def check_softmax(report: CheckReport, logits_BK: Tensor, *, has_curves: bool) -
             f"The softmax is nearly uniform ({entropy_text}). Check that the weights are trained. "
             "For a model with prototypes, raise model.scale, which is 100 for CLIP."
         )
-    elif has_curves and top_probability > MAX_TOP_PROBABILITY:
+    elif top_probability > MAX_TOP_PROBABILITY:
         report.warnings.append(
             f"The softmax is saturated (mean top probability {top_probability:.4f}), so curves of "
             "probabilities are nearly step functions. Let each metric read log-odds instead, as "
             "with metrics.regions.read=log_odds metrics.imputed.read=log_odds. For a model with "
-            "prototypes, lower model.scale. `audit` measures no curves."
+            "prototypes, lower model.scale."
         )

@@ -71,6 +71,11 @@ class ClassOrders:
         outputs = [order.get(label, self._sample.get_outputs(label)) for label in self.names]
         return self.lacks_classes and outputs == sorted(set(outputs))
 
+    def is_exchange(self, order: ClassMapping) -> bool:
+        """Return whether the classes that an order moves only take each other's outputs."""
+        moved = self.list_moved(order)
+        return {order[x] for x in moved} == set(map(self._sample.get_outputs, moved))
+
     def find_imagenet_order(self) -> ClassMapping | None:
         """Return ImageNet's outputs, if the classes have its names and the model may predict it."""
         first = self._n_outputs - N_IMAGENET_CLASSES  # The output 0 may be a background class.
@@ -133,6 +138,9 @@ class ClassOrders:
 
     def format_fix(self, order: ClassMapping) -> str:
         """Return a sentence with the setting that applies an order, quoted for a shell."""
+        are_outputs = all(self.names[label] == str(x[0]) for label, x in order.items())
+        if are_outputs and not self._are_numbers and self._sample.data.get_folder_layout():
+            return 'Add "dataset.labels=numbers" to the settings.'
         outputs = []
         for label in range(max(max(self.names) + 1, len(self._sample.data.listed_outputs or ()))):
             # The present output of a renumbered class that was not sampled is probably wrong.

@@ -4,6 +4,7 @@ import time
 from collections import Counter
 from contextlib import suppress
 from dataclasses import replace
+from functools import cached_property
 from itertools import islice
 
 import numpy as np
@@ -14,6 +15,7 @@ from torch import Tensor
 from ..core.system.error_messages import format_one_line
 from ..data import Sample
 from ..data.classes.class_matching import ClassMapping
+from ..data.decoding.images import read_sample_image
 from ..data.shards import Shards
 from ..models import Model
 from ..studies.base.work import match_classes, preprocess_sample
@@ -76,6 +78,16 @@ class ClassifiedSample:
         """The weights that give each class the share that it has in the dataset."""
         _, class_N, counts = np.unique(self.label_N, return_inverse=True, return_counts=True)
         return np.array(self._class_sizes) / counts[class_N]
+
+    @cached_property
+    def image_hw(self) -> tuple[int, int] | None:
+        """The size of the image files of the first step, if they all have the same."""
+        n_channels = self.model.preprocessing["input_size"][0]
+        sizes = set()
+        for sample, _ in islice(self._images.values(), UNLABELLED_IMAGES):
+            image = read_sample_image(sample, n_channels)
+            sizes.add(image.shape[:2] if isinstance(image, np.ndarray) else image.size[::-1])
+        return sizes.pop() if len(sizes) == 1 else None
 
     def grow(self, n_images: int, variants: list[Variant]) -> bool:
         """Classify more images, also under some variants, and return whether there were any."""
@@ -153,19 +165,6 @@ class ClassifiedSample:
     def collect_logits(self, variant: Variant | None = None) -> Tensor:
         """Return the logits (N, K). There must be at least one image."""
         return torch.from_numpy(np.stack([self._classify(i, variant) for i in range(len(self))]))
-
-    def classify_unlabelled(self) -> list[Tensor]:
-        """Return the logits of the first few images that had no usable label."""
-        logits = []
-        for sample in self._unlabelled:
-            if self.is_out_of_time:
-                break
-            try:
-                x_CHW = preprocess_sample(self.model, sample)
-                logits.append(torch.from_numpy(self._run_model(x_CHW)))
-            except Exception as error:  # The run stores this error in the row of the image.
-                self.failures[format_one_line(error)] += 1
-        return logits
 
     def list_inputs(self) -> list[Tensor]:
         """Return the inputs of a few images of the latest step, or else of unlabelled images."""

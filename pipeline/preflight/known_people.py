@@ -8,13 +8,13 @@ from .classified_sample import ClassifiedSample
 MIN_MISSED_FACES = 16
 
 
-def describe_unknown_people(sample: ClassifiedSample, data: Shards) -> str:
+def describe_unknown_people(sample: ClassifiedSample) -> str:
     """Return a message if the model has no class for any sampled person, or misses every face."""
     if len(sample):
         is_unknown = len(sample) >= MIN_MISSED_FACES and not sample.mark_correct().any()
     else:
         is_unknown = not sample.failures and not sample.is_out_of_time
-    if not (is_unknown and _are_labels_people(data)):
+    if not (is_unknown and _are_labels_people(sample.data)):
         return ""
     return (
         "The model knows none of the people in a sample of these images. The official splits of "

@@ -6,7 +6,6 @@ be repeated after every step. A fitted order is judged only on images that it wa
 """
 
 from dataclasses import dataclass
-from itertools import compress
 
 import numpy as np
 import torch
@@ -16,7 +15,7 @@ from torch import Tensor
 from ..data.classes.class_matching import ClassMapping
 from .class_orders import ClassOrders
 from .classified_sample import ClassifiedSample
-from .preprocessing import Variant, list_variants
+from .preprocessing import Variant, list_sizes, list_variants
 from .significance import SIGNIFICANCE_LEVEL, compute_sign_e_value
 
 IMAGES_PER_STEP = 32
@@ -47,6 +46,7 @@ E_VALUE_TO_STOP = 500
 E_VALUE_OF_VARIANT = 100
 """This keeps the level of 5% for the five or so variants that suit a sound model equally well."""
 E_VALUE_TO_WARN = 20
+"""This much evidence suffices against a guess. Against a stated fact, it causes a warning."""
 MIN_MOVED_IMAGES = 3
 """An order with gaps needs no test if it corrects this many images."""
 MIN_SORTED_CLASSES = 5
@@ -54,7 +54,6 @@ MIN_SORTED_CLASSES = 5
 RUNNER_UP_SHARE = 0.02
 """A model that confuses two classes still has the label among this share of its top outputs."""
 MAX_UNRELATED_ACCURACY = 0.1
-UNRELATED_SIGNIFICANCE_LEVEL = 0.001
 MAX_RELATIVE_ENTROPY = 0.95
 """Above this mean entropy, as a fraction of log K, the softmax hardly prefers any class."""
 ESTIMATED_OUTPUTS_ADVICE = (
@@ -81,6 +80,8 @@ class Alternative:
         misnames_outputs: Whether the labels are shifted or ImageNet's outputs have the dataset's
             names. No further evidence is needed then.
         may_be_weakness: Whether a weak or biased model could show the same gain.
+        is_flawless: Whether it corrects several images and leaves no mistake. That ends a guess.
+        replaces_guess: Whether it changes a value of the preprocessing that nobody has stated.
     """
 
     cause: str
@@ -94,10 +95,17 @@ class Alternative:
     explains_spare_outputs: bool = False
     misnames_outputs: bool = False
     may_be_weakness: bool
+    is_flawless: bool = False
+    replaces_guess: bool = False
+
+    @property
+    def is_significant(self) -> bool:
+        """Whether its large gain is hardly due to chance."""
+        return self.is_far_better and self.e_value >= E_VALUE_TO_WARN
 
     @property
     def is_conclusive(self) -> bool:
-        """Whether a command should stop."""
+        """Whether it overrules even a fact that is given or recorded."""
         needed = E_VALUE_TO_STOP if self.variant is None else E_VALUE_OF_VARIANT
         is_proven = self.e_value >= needed or self.explains_spare_outputs or self.misnames_outputs
         return self.is_far_better and is_proven and not self.may_be_weakness
@@ -121,10 +129,8 @@ def find_better_setup(
     orders = ClassOrders(sample)
     if (named := _compare_imagenet_order(sample, orders)) is not None:
         return named
-    if not _can_be_judged(sample):
-        alternatives = _compare_orders(sample, orders) if orders.lacks_classes else []
-        is_perfect = (item.is_conclusive and item.is_correct_N.all() for item in alternatives)
-        return next(compress(alternatives, is_perfect), None) if len(orders.names) > 1 else None
+    if len(set(sample.label_N)) < 2:  # A constant answer would be perfect.
+        return None
     variants = _screen_variants(sample) if tries_preprocessing else []
     n_for_orders = MIN_IMAGES_PER_CLASS * len(orders.names)
     if n_for_orders > MAX_IMAGES or not orders.are_possible:
@@ -139,11 +145,7 @@ def find_better_setup(
         )
         alternatives += [_compare_variant(sample, variant) for variant in variants]
         best = max(
-            (
-                item
-                for item in alternatives
-                if item.is_conclusive or (item.is_far_better and item.e_value >= E_VALUE_TO_WARN)
-            ),
+            (x for x in alternatives if x.is_conclusive or x.is_significant or x.is_flawless),
             key=lambda item: (item.is_correct_N.sum(), not item.may_be_weakness),
             default=None,
         )
@@ -170,33 +172,32 @@ def is_at_chance(sample: ClassifiedSample, variant: Variant | None = None) -> bo
     """Return whether the predictions would do about as well if they were shuffled."""
     if not _can_be_judged(sample) or sample.classes.attribute is not None:
         return False
-    prediction_N = np.array([sample.predict(image, variant) for image in range(len(sample))])
-    chance = np.mean([np.isin(prediction_N, sample.get_outputs(label)) for label in sample.label_N])
-    is_correct_N = sample.mark_correct(variant)
-    p_value = bdtrc(int(is_correct_N.sum()) - 1, len(sample), chance)
-    return bool(p_value > SIGNIFICANCE_LEVEL and is_correct_N.mean() < chance + MIN_GAIN)
+    gain = sample.mark_correct(variant).mean() - _measure_chance(sample, variant)
+    return not beats_chance(sample, variant) and bool(gain < MIN_GAIN)
 
 
-def are_labels_unrelated(sample: ClassifiedSample) -> bool:
-    """Return whether a trained model is almost never right, and does not even rank the labels high.
+def beats_chance(sample: ClassifiedSample, variant: Variant | None = None) -> bool:
+    """Return whether significantly more images are right than with shuffled predictions."""
+    n_correct = int(sample.mark_correct(variant).sum())
+    p_value = bdtrc(n_correct - 1, len(sample), _measure_chance(sample, variant))
+    return bool(p_value <= SIGNIFICANCE_LEVEL)
 
-    A weak model has most labels in the top quarter of its outputs. Of unrelated labels, a quarter
-    lie there.
-    """
-    if len(sample) < MIN_IMAGES or sample.classes.attribute is not None:
-        return False
-    n_high = int((sample.rank_labels() < sample.model.n_classes / 4).sum())
-    return bool(
-        sample.mark_correct().mean() < MAX_UNRELATED_ACCURACY
-        and bdtr(n_high, len(sample), 0.5) < UNRELATED_SIGNIFICANCE_LEVEL
-        and measure_relative_entropy(sample.collect_logits()) <= MAX_RELATIVE_ENTROPY
-    )
+
+def is_undecided(logits_NK: Tensor) -> bool:
+    """Return whether the softmax hardly prefers any class, as that of an untrained network."""
+    return measure_relative_entropy(logits_NK) > MAX_RELATIVE_ENTROPY
 
 
 def measure_relative_entropy(logits_NK: Tensor) -> float:
     """Return the mean entropy of the softmax, as a fraction of its maximum."""
     entropy_N = torch.special.entr(logits_NK.softmax(1)).sum(1)
     return float(entropy_N.mean() / np.log(logits_NK.shape[1]))
+
+
+def _measure_chance(sample: ClassifiedSample, variant: Variant | None) -> float:
+    """Return the mean accuracy of shuffled predictions."""
+    prediction_N = np.array([sample.predict(image, variant) for image in range(len(sample))])
+    return float(np.mean([np.isin(prediction_N, sample.get_outputs(x)) for x in sample.label_N]))
 
 
 def _can_be_judged(sample: ClassifiedSample) -> bool:
@@ -227,7 +228,11 @@ def _screen_variants(sample: ClassifiedSample) -> list[Variant]:
             n_lost += not sample.is_correct(image, variant)
         return True
 
-    return list(filter(passes, list_variants(sample.model.preprocessing)))
+    model = sample.model
+    variants = [*list_variants(model.preprocessing), *list_sizes(model, sample.image_hw)]
+    return [
+        x for x in variants if (_can_be_judged(sample) or x.replaces_guess(model)) and passes(x)
+    ]
 
 
 def _measure_label_probability(sample: ClassifiedSample, variant: Variant) -> float:
@@ -251,8 +256,7 @@ def _compare_variant(sample: ClassifiedSample, variant: Variant) -> Alternative:
         and gain_N[label_N == label].mean() >= 0.5
         for label in set(label_N)
     )
-    source = sample.model.sources.get("crop_pct" if variant.is_crop else "mean")
-    is_guess = source is not None and source.kind == "assumed"
+    is_guess = variant.replaces_guess(sample.model)
     is_decisive = restores_class and not variant.hides_more and gain_N.mean() >= SOUGHT_GAIN
     may_weaken_shortcut = not (is_guess or is_decisive)
     min_gain = MIN_GAIN_OVER_GUESS if is_guess else MIN_GAIN
@@ -263,7 +267,7 @@ def _compare_variant(sample: ClassifiedSample, variant: Variant) -> Alternative:
         and measure_relative_entropy(sample.collect_logits()) > MIN_UNDERTRAINED_ENTROPY
     )
     helps_only_rare_classes = np.average(gain_N, weights=sample.weight_N) < gain_N.mean() / 3
-    is_untrained = measure_relative_entropy(sample.collect_logits(variant)) > MAX_RELATIVE_ENTROPY
+    is_untrained = is_undecided(sample.collect_logits(variant))
     return Alternative(
         cause=f"The model does far better with other preprocessing ({variant.name}).",
         fix=variant.format_fix(),
@@ -277,6 +281,10 @@ def _compare_variant(sample: ClassifiedSample, variant: Variant) -> Alternative:
         may_be_weakness=any(
             (is_undertrained, helps_only_rare_classes, may_weaken_shortcut, is_untrained)
         ),
+        is_flawless=is_guess
+        and bool(is_correct_N.all())
+        and gain_N.sum() >= max(MIN_MOVED_IMAGES, SOUGHT_GAIN * len(gain_N)),
+        replaces_guess=is_guess,
     )
 
 
@@ -311,7 +319,7 @@ def _compare_orders(sample: ClassifiedSample, orders: ClassOrders) -> list[Alter
     logits_NK, label_N = sample.collect_logits(), sample.label_N
     probability_NK = logits_NK.softmax(1).numpy()
     was_correct_N = sample.mark_correct()
-    is_untrained = measure_relative_entropy(logits_NK) > MAX_RELATIVE_ENTROPY
+    is_untrained = is_undecided(logits_NK)
     is_runner_up_N = sample.rank_labels() < RUNNER_UP_SHARE * logits_NK.shape[1]
 
     def compare(order: ClassMapping, held_out_N: np.ndarray | None = None) -> Alternative:
@@ -350,6 +358,7 @@ def _compare_orders(sample: ClassifiedSample, orders: ClassOrders) -> list[Alter
             is_promising=is_clear_exchange or _is_promising(gain_N),
             explains_spare_outputs=has_gaps or (is_subset and e_value >= E_VALUE_TO_WARN),
             may_be_weakness=bool((is_one_sided and not has_gaps) or is_confusion or is_untrained),
+            is_flawless=bool(is_correct_N.all()) and orders.is_exchange(order) and not is_untrained,
         )
 
     alternatives = [compare(order) for order in orders.list_usual() if orders.list_moved(order)]

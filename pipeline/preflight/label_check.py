@@ -1,271 +1,199 @@
-"""The check of a model against its labels, with which every command begins its long work."""
+"""Resolve the facts of a set-up once its model and its data are loaded, before any long work.
+
+Two facts can be measured on labelled images: the preprocessing, which every result needs, and the
+order of the classes, which only some results need. `guesses` says when a sample supports them.
+
+- A given or recorded fact stands, unless another set-up is conclusively better.
+- A guess is confirmed if the sample supports it. Otherwise the command asks for the setting.
+- An order that no result needs never stops a command. If it does not fit, the labels are not used.
+"""
 
 import json
+import logging
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-import numpy as np
-import torch
-
-from ..analysis.statistics.label_fit import MATCHING_ADVICE, OVERRULING_ADVICE
+from ..analysis.statistics.label_fit import OVERRULING_ADVICE
+from ..core.facts import INPUT_CONFIRMED_KEY
 from ..core.storage import RunDir
-from ..core.system.error_messages import end_sentence
 from ..core.system.fact_lines import print_facts
-from ..core.system.failures import format_failure_reasons
-from ..data.classes.labels import group_similar_names
 from ..data.shards import Shards
 from ..errors import UsageError
 from ..models import Model
 from ..models.prediction_table import TableModel
 from ..studies.base import load_row_kinds
-from ..studies.base.work import match_dataset
-from ..studies.base.work.class_matching import describe_match, read_dataset_names
-from .checks import check_batching, check_label_range, check_softmax
+from ..studies.base.work import Work, match_dataset
+from ..studies.base.work.class_matching import describe_match, describe_surplus_classes
+from . import guesses
 from .classified_sample import ClassifiedSample
 from .input_scale import describe_wrong_scale
 from .known_people import describe_unknown_people
-from .label_agreement import (
-    IMAGES_PER_STEP,
-    MIN_IMAGES,
-    Alternative,
-    are_labels_unrelated,
-    find_better_setup,
-    is_at_chance,
-)
+from .label_agreement import IMAGES_PER_STEP, Alternative, find_better_setup
 from .label_shift import find_shift
-from .report import CheckReport
+
+logger = logging.getLogger(__name__)
 
 TIME_LIMIT_WARNING = (
     "The check of the class order and the preprocessing reached its time limit, so it may have "
     "missed a mistake."
 )
 TIME_LIMIT_S = 20.0
-MAX_SURPLUS_SHARE = 0.05
-"""A few labels beyond the last output are mistakes of single images, which get failed rows."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class LabelCheck:
-    """The result of `check_labels`.
+    """What the labelled images have shown about a set-up.
 
     Attributes:
-        report: How the labels were matched, the accuracy, and the warnings about it.
-        model_warnings: The warnings about the network and its outputs.
+        facts: How the labels are matched, and the accuracy, by topic.
+        question: Why the results may be wrong, with the setting that decides it.
+        stops: Whether the question stops the command. Otherwise it is a warning.
         alternative: A set-up that is far better than the configured one, if there is any.
-        stops: Whether the command should stop because of the warnings.
+        misfit: Why labels that no result needs are not used, if they are not.
+        confirms_input: Whether the sample supports all that is guessed about the preprocessing.
+        is_cut_short: Whether the time limit has ended the search for a better set-up.
     """
 
-    report: CheckReport = field(default_factory=CheckReport)
-    model_warnings: list[str] = field(default_factory=list)
-    alternative: Alternative | None = None
+    facts: dict[str, str] = field(default_factory=dict)
+    question: str = ""
     stops: bool = False
+    alternative: Alternative | None = None
+    misfit: str = ""
+    confirms_input: bool = False
+    is_cut_short: bool = False
 
     def build_error(self) -> UsageError:
         """Return the error that stops a command."""
-        return UsageError(" ".join([*self.report.warnings, OVERRULING_ADVICE]))
+        return UsageError(f"{self.question} {OVERRULING_ADVICE}")
+
+    def update_settings(self, settings: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the settings through which the workers and the stored rows learn the outcome."""
+        changes: dict[str, Any] = {INPUT_CONFIRMED_KEY: True} if self.confirms_input else {}
+        if self.misfit:
+            changes["dataset"] = {**settings["dataset"], "class_outputs": []}
+        return {**settings, **changes}
+
+    def announce(self) -> None:
+        """Say how the labels are used and warn of an open question, or else raise UsageError."""
+        if self.stops:
+            raise self.build_error()
+        if "labels" in self.facts:
+            accuracy = self.facts.get("accuracy")
+            accuracy = f" The accuracy is {accuracy}." if accuracy else ""
+            print_facts(f"labels: {self.facts['labels']}{accuracy}")
+        if self.question:
+            logger.warning("%s", self.question)
 
 
-def check_before_run(settings: Mapping[str, Any], model: Model, data: Shards) -> list[str]:
-    """Say how the labels are matched and how well they fit, and print and return the warnings.
-
-    Raises:
-        UsageError: If another preprocessing is far better, or if the labels do not fit the outputs.
-            A run that continues stored rows may have been allowed to go on before.
-    """
-    result = check_labels(settings, model, data)
-    raise_if_run_stops(settings, model, data, result)
-    if "labels" in (facts := result.report.facts):
-        accuracy = f" The accuracy is {facts['accuracy']}." if "accuracy" in facts else ""
-        print_facts(f"labels: {facts['labels']}{accuracy}")
-    warnings = [*result.model_warnings, *result.report.warnings]
-    for warning in warnings:
-        print(f"warning: {warning}", flush=True)
-    return warnings
+def needs_class_order(settings: Mapping[str, Any], work: Work) -> bool:
+    """Check whether the rows or an audit read labels, or whether the target is a class's name."""
+    target = str(settings.get("target", "prediction"))
+    is_named = target != "prediction" and not target.isdigit()
+    return work.needs_labels or is_named or _is_audit(settings)
 
 
-def raise_if_run_stops(
-    settings: Mapping[str, Any], model: Model, data: Shards, result: LabelCheck
-) -> None:
-    """Raise the UsageError of a failed check, unless the run directory's rows overrule it."""
-    if result.stops and data.keys is not None:
+def resolve_facts(
+    settings: Mapping[str, Any], model: Model, data: Shards, *, needs_labels: bool
+) -> LabelCheck:
+    """Check a command's set-up, with regard to its selection and to its run directory."""
+    result = check_labels(settings, model, data, needs_labels=needs_labels)
+    if (result.stops or result.misfit) and data.keys is not None:
         # A list of keys may select the model's mistakes, on which any change is an improvement.
-        result = check_labels(settings, model, replace(data, keys=None))
+        result = check_labels(settings, model, replace(data, keys=None), needs_labels=needs_labels)
     # An audit is a gate, so what an earlier command was allowed to do does not carry over.
-    if result.stops and (_is_audit(settings) or not _was_overruled(settings["out"], model, data)):
-        raise result.build_error()
+    is_objection = (result.stops or result.misfit) and not _is_audit(settings)
+    if is_objection and _was_overruled(settings["out"], model, data):
+        settings = {**settings, "label_check": "warn"}
+        return check_labels(settings, model, data, needs_labels=needs_labels)
+    return result
 
 
-def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> LabelCheck:
-    """Classify a sample from all classes, and look for a set-up that explains it far better."""
+def check_labels(
+    settings: Mapping[str, Any], model: Model, data: Shards, *, needs_labels: bool = False
+) -> LabelCheck:
+    """Test the facts that are needed. `needs_labels` says whether that includes the class order."""
+    mode = settings["label_check"]
     if settings.get("answer") or model.output == "scalar":
-        return LabelCheck()
-    if isinstance(model, TableModel):  # All its rows were compared with the labels on reading.
-        return LabelCheck()
+        question = "" if mode == "skip" else guesses.ask_for_input(guesses.list_open_keys(model))
+        return LabelCheck(question=question, stops=bool(question) and mode == "stop")
     data, model, classes = match_dataset(settings, data, model)
-    match = {"labels": describe_match(data, model, classes)}
-    if settings["label_check"] == "skip":
-        return LabelCheck(report=CheckReport(facts=match if data.has_own_names else {}))
-    sample = ClassifiedSample(model, data, TIME_LIMIT_S, settings.get("threshold"))
-    may_stop = settings["label_check"] == "stop"
-    doubts = (_describe_misspelt_class, _describe_open_numbers, _describe_unread_classes)
-    if warning := next(filter(None, (describe(sample) for describe in doubts)), ""):
-        report = CheckReport(facts=match, warnings=[warning])
-        return LabelCheck(report=report, stops=may_stop)
-    sample.grow(IMAGES_PER_STEP, [])
-    alternative, misfit, inputs = None, "", sample.list_inputs()
+    # All rows of a table were compared with the labels on reading.
+    is_table = isinstance(model, TableModel)
+    match = {} if is_table else {"labels": describe_match(data, model, classes)}
+    if mode == "skip":
+        return LabelCheck(facts=match if data.has_own_names else {})
+    if is_table:
+        result = LabelCheck(question=describe_surplus_classes(data, model), stops=True)
+    else:
+        sample = ClassifiedSample(model, data, TIME_LIMIT_S, settings.get("threshold"))
+        # Labels are kept at the user's wish, and the accuracy then depends on them.
+        result = _measure(settings, sample, needs_labels=needs_labels, keeps_labels=mode == "warn")
+        if result.misfit:
+            result = replace(result, facts={"labels": f"They are not used. {result.misfit}"})
+        elif len(sample) or sample.size_by_label:
+            result = replace(result, facts=match | _describe_accuracy(sample))
+    return replace(result, stops=result.stops and bool(result.question) and mode == "stop")
+
+
+def _measure(
+    settings: Mapping[str, Any], sample: ClassifiedSample, *, needs_labels: bool, keeps_labels: bool
+) -> LabelCheck:
+    """Classify a sample, and decide the order of the classes and then the preprocessing."""
+    model, is_audit = sample.model, _is_audit(settings)
     is_untrained = settings["model"].get("weights") == "random"
-    if not is_untrained:
-        # A published release states its own preprocessing.
-        is_release = model.has_imagenet_classes and not settings["model"].get("preprocessing")
-        alternative, may_have_gaps = find_shift(sample)
-        if alternative is None or may_have_gaps:
-            other = find_better_setup(sample, tries_preprocessing=not is_release)
-            if alternative is None or (other and other.is_conclusive):
-                alternative = other
-    is_conclusive = alternative is not None and alternative.is_conclusive
-    is_explained = is_conclusive or is_untrained or _is_audit(settings) or _is_accurate(sample)
-    if not is_explained and (warning := describe_wrong_scale(model, inputs)):
-        return LabelCheck(report=CheckReport(warnings=[warning]), stops=may_stop)
-    # A general model may be explained on any faces, as long as their labels are not the target.
-    if alternative is None and settings.get("target") == "label":
-        misfit = "" if is_untrained and len(sample) else describe_unknown_people(sample, data)
-    # The verdict of an audit says that a model is poor.
-    if not (misfit or is_conclusive or is_untrained or _is_audit(settings)):
-        misfit = _describe_misfit(sample)
-    # Even a run that explains predictions reports an accuracy, and names the predicted classes.
-    stops = may_stop and bool(is_conclusive or misfit)
-    report = _report_agreement(sample, alternative, misfit)
-    has_labels = bool(len(sample) or sample.size_by_label)
-    has_curves = any(x.get("read") != "log_odds" for x in settings.get("metrics", {}).values())
-    return LabelCheck(
-        report=replace(report, facts=(match if has_labels else {}) | report.facts),
-        model_warnings=_list_model_warnings(sample, has_curves=has_curves),
-        alternative=alternative,
-        stops=stops,
-    )
+    misfit = guesses.describe_impossible_labels(sample, counts_classes=is_audit or not is_untrained)
+    sample.grow(IMAGES_PER_STEP, [])
+    inputs, open_keys = sample.list_inputs(), guesses.list_open_keys(model, sample)
+    better = None if is_untrained or misfit else _find_alternative(settings, sample)
+    if not (better or misfit) and settings.get("target") == "label":
+        misfit = "" if is_untrained and len(sample) else describe_unknown_people(sample)
+    if not (is_untrained or misfit):
+        # An audit reports a model that is at chance under every order as such.
+        misfit = guesses.doubt_order(sample, better, is_needed=needs_labels, is_audit=is_audit)
+    is_explained = (better and better.is_conclusive) or is_untrained or is_audit
+    is_explained = is_explained or guesses.is_accurate(sample)
+    if not is_explained and (question := describe_wrong_scale(model, inputs)):
+        return LabelCheck(question=question, stops=True)
+
+    result = LabelCheck(alternative=better, stops=True, is_cut_short=sample.is_out_of_time)
+    if misfit and needs_labels:
+        return replace(result, question=misfit)
+    if misfit:
+        question = guesses.ask_for_input(guesses.list_open_keys(model))
+        if keeps_labels:
+            return replace(result, question=f"{misfit} {question}".rstrip())
+        return replace(result, misfit=misfit, question=question)
+    if better and (better.is_conclusive or better.replaces_guess):
+        return replace(result, question=f"{better.describe()} {better.fix}")
+    if not is_untrained and (question := guesses.doubt_input(sample, open_keys)):
+        return replace(result, question=question)
+    if better and better.is_significant and (better.variant or needs_labels):
+        return replace(result, question=f"{better.describe()} {better.fix}", stops=False)
+    return replace(result, confirms_input=not is_untrained and guesses.confirms_input(sample))
+
+
+def _find_alternative(settings: Mapping[str, Any], sample: ClassifiedSample) -> Alternative | None:
+    """Return the shift, the order or the preprocessing that fits the labels far better, if any."""
+    shift, may_have_gaps = find_shift(sample)
+    if shift and not may_have_gaps:
+        return shift
+    # A published release states its own preprocessing.
+    is_release = sample.model.has_imagenet_classes and not settings["model"].get("preprocessing")
+    other = find_better_setup(sample, tries_preprocessing=not is_release)
+    return other if shift is None or (other and other.is_conclusive) else shift
+
+
+def _describe_accuracy(sample: ClassifiedSample) -> dict[str, str]:
+    if not len(sample):
+        return {}
+    n_correct = sample.count_predicted_labels()
+    counts = f"{n_correct} of {len(sample)} sampled images are correct"
+    return {"accuracy": f"{n_correct / len(sample):.3f}; {counts}"}
 
 
 def _is_audit(settings: Mapping[str, Any]) -> bool:
     return "findings" in settings
-
-
-def _is_accurate(sample: ClassifiedSample) -> bool:
-    """Check whether most images are right, and not all by the same answer."""
-    is_correct_N = sample.mark_correct()
-    return len(set(sample.label_N[is_correct_N])) > 1 and bool(is_correct_N.mean() > 0.5)
-
-
-def _describe_open_numbers(sample: ClassifiedSample) -> str:
-    """Ask what bare numbers stand for, if the settings leave that open."""
-    data, model, labels = sample.data, sample.model, sample.size_by_label.keys()
-    if data.has_own_names or not labels:
-        return ""
-    if data.class_outputs is not None:
-        outputs = data.listed_outputs
-        if outputs is None or max(labels) - data.counts_labels_from_one < len(outputs):
-            return ""
-        return (
-            f"dataset.class_outputs has {len(outputs)} entries, but the labels go up to "
-            f"{max(labels)}. Give the output of each label in turn, or -1 if it has none."
-        )
-    names_outputs = len(read_dataset_names(data)) in (0, model.n_classes)
-    if model.output == "sigmoid" and model.n_classes > 2 and labels == {0, 1} and names_outputs:
-        return (
-            "The labels 0 and 1 may be the no and yes of one attribute, or the first two of the "
-            f"model's {model.n_classes:,} outputs. Set 'dataset.class_outputs=[-1,<its output>]' "
-            "for one attribute, or 'dataset.class_outputs=[0,1]'."
-        )
-    return ""
-
-
-def _describe_unread_classes(sample: ClassifiedSample) -> str:
-    """Ask for the model's classes if its checkpoint records them, but their order is a guess."""
-    data, unread = sample.data, sample.model.unread_classes
-    if not unread or not data.has_own_names or data.class_names or data.class_outputs is not None:
-        return ""
-    return (
-        f"The checkpoint records {unread[0]}, so the order of its classes is unknown. Set "
-        "dataset.class_names=<file> to a file with the name of each output, one per line."
-    )
-
-
-def _describe_misfit(sample: ClassifiedSample) -> str:
-    """Say that the labels cannot be the model's outputs, although no better order was found."""
-    if sample.classes.basis == "name" and sample.data.has_own_names:
-        return ""  # The labels are beyond doubt, so the model is poor.
-    n_outputs = sample.model.n_classes
-    largest_N = np.array([max(sample.get_outputs(x), default=0) for x in sample.label_N.tolist()])
-    is_judged = len(sample) >= MIN_IMAGES
-    if (
-        is_judged
-        and np.average(largest_N >= n_outputs, weights=sample.weight_N) > MAX_SURPLUS_SHARE
-    ):
-        problem = f"They go up to {largest_N.max()}, but its last output is {n_outputs - 1}."
-    elif are_labels_unrelated(sample):
-        problem = f"Only {sample.mark_correct().sum()} of {len(sample)} sampled images are correct."
-    else:
-        return ""
-    return (
-        f"The labels do not seem to be the model's outputs. {problem} They may be a subset of its "
-        "classes that is numbered from 0, or follow another list of classes. "
-        f"{MATCHING_ADVICE} If the labels are right, check model.weights."
-    )
-
-
-def _describe_misspelt_class(sample: ClassifiedSample) -> str:
-    """Name two spellings of one class, if such spellings account for all surplus classes."""
-    names, n_outputs = sample.classes.names, sample.model.n_classes
-    if len(names) <= n_outputs or not (groups := group_similar_names(list(filter(None, names)))):
-        return ""
-    if len(names) - sum(len(group) - 1 for group in groups) != n_outputs:
-        return ""
-    return (
-        f"{' and '.join(map(repr, groups[0]))} count as different classes, so {len(names):,} "
-        f"classes are matched with {n_outputs:,} outputs. Spell them the same way."
-    )
-
-
-def _report_agreement(
-    sample: ClassifiedSample, alternative: Alternative | None, misfit: str
-) -> CheckReport:
-    """Return the accuracy on the sample, with at most one warning."""
-    report = CheckReport()
-    if not len(sample):
-        if misfit:
-            report.warnings.append(misfit)
-        elif sample.failures:
-            reasons = end_sentence(format_failure_reasons(sample.failures))
-            report.warnings.append(f"The model could not be checked against labels: {reasons}")
-        return report
-    n_correct = sample.count_predicted_labels()
-    counts = f"{n_correct} of {len(sample)} sampled images are correct"
-    report.facts["accuracy"] = f"{n_correct / len(sample):.3f}; {counts}"
-    if alternative is not None:
-        report.warnings.append(f"{alternative.describe()} {alternative.fix}")
-    elif misfit:
-        report.warnings.append(misfit)
-    elif is_at_chance(sample):
-        report.warnings.append(
-            f"The model may be no better than chance: {counts}. Check model.weights, "
-            "model.preprocessing, and that the labels are those of the training."
-        )
-    elif sample.is_out_of_time:
-        report.warnings.append(f"{TIME_LIMIT_WARNING} So far, {counts}.")
-    return report
-
-
-def _list_model_warnings(sample: ClassifiedSample, *, has_curves: bool) -> list[str]:
-    """Run those checks of `pixel-quorum check` for which the logits of the sample are enough."""
-    report, model = CheckReport(), sample.model
-    outputs = [x for label in sample.label_N.tolist() for x in sample.get_outputs(label)[:1]]
-    check_label_range(report, torch.tensor(outputs), model.n_classes)
-    check_batching(report, model)
-    if model.output == "softmax":
-        logits = list(sample.collect_logits()) if len(sample) else sample.classify_unlabelled()
-        if logits:
-            check_softmax(report, torch.stack(logits), has_curves=has_curves)
-    return report.warnings
 
 
 def _was_overruled(out: str, model: Model, data: Shards) -> bool:

@@ -1,6 +1,7 @@
 """Derive the settings that load a new checkpoint, and make sure that it fits its baseline."""
 
 import json
+import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -128,18 +129,19 @@ def _check_against_labels(
     A better preprocessing does not stop the comparison, because it can also offset the bias of a
     degraded checkpoint, which must be judged as a regression.
     """
-    result = check_labels(settings, model, build_dataset(settings))
-    warnings, better = result.report.warnings, result.alternative
-    if better is not None and better.variant is None:
-        warnings = [f"{better.describe()} {OTHER_CLASSES_ADVICE}"]
+    better = check_labels(settings, model, build_dataset(settings), needs_labels=True).alternative
+    if better is None or not (better.is_conclusive or better.is_significant):
+        return []
+    warning = f"{better.describe()} {better.fix}"
+    if better.variant is None:
+        warning = f"{better.describe()} {OTHER_CLASSES_ADVICE}"
         # A baseline that is closer to the lower accuracy has the same order as the checkpoint.
         midpoint = (better.was_correct_N.mean() + better.is_correct_N.mean()) / 2
         is_new = baseline.measure_balanced_accuracy() > midpoint
         if better.is_conclusive and is_new and settings["label_check"] == "stop":
-            raise UsageError(f"model.weights: {warnings[0]} {OVERRULING_ADVICE}")
-    for warning in warnings:
-        print(f"warning: {warning}", flush=True)
-    return warnings
+            raise UsageError(f"model.weights: {warning} {OVERRULING_ADVICE}")
+    logging.getLogger(__name__).warning("%s", warning)
+    return [warning]
 
 
 def _locate_weights(model: Mapping[str, Any], weights: str) -> dict[str, str]:

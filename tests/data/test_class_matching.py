@@ -114,11 +114,7 @@ def test_class_names_map_to_the_models_own_indices(match_names):
     assert match_names(["2", "3"], 3, ["1", "2", "3"]).model_indices == {0: (1,), 1: (2,)}
     # Indices are not names.
     assert match_names(["cat", "dog"], 2, ["0", "1"]).model_indices is None
-    matching = match_names(["cat", "dog", "owl"], 5)
-    assert (
-        matching.model_indices is None
-        and "dataset.class_names=<file> to a file that lists" in matching.warning
-    )
+    assert match_names(["cat", "dog", "owl"], 5).model_indices is None
 
 
 def test_either_class_of_a_shared_name_counts_as_correct(match_names):
@@ -151,16 +147,13 @@ def test_provenance_records_imagenet_names_only_for_published_weights(
     assert build_provenance({}, work)["class_names"] == expected
 
 
-def test_unmatched_classes_are_reported_before_the_first_image(build_named_dataset, model, caplog):
+def test_unmatched_classes_matter_only_if_the_labels_are_needed(build_named_dataset, model, caplog):
     data = build_named_dataset(["cat", "spoon"])
     parts = {"variants": {}, "greedy_grid": 4, "fingerprints": {"mine": "f"}}
     work = MasksWork(data=data, model=model, classes=match_classes(data, model), **parts)
     refs = list(data.index())
     work.check_labels(refs)
-    assert (
-        "labels: None of the dataset's 2 classes can be found among the model's 1,000"
-        in caplog.text
-    )
+    assert not caplog.text
     assert work.read_sample(refs[0]).label is None
     with pytest.raises(UsageError, match=r"^target=label: None of the dataset's 2 classes"):
         replace(work, target="label").check_labels(refs)

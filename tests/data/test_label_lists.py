@@ -140,6 +140,7 @@ def test_the_label_columns_of_an_image_table_can_be_chosen(tmp_path):
 
 
 def test_unreadable_table_metadata_is_reported_once(tmp_path, caplog):
+    caplog.set_level("INFO", "pixel_quorum")
     table = pa.table({"image": [b"image"], "label": [1]})
     file = tmp_path / "train.parquet"
     pq.write_table(table.replace_schema_metadata({"huggingface": '{"info": {"feat'}), file)

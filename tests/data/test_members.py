@@ -132,7 +132,8 @@ def test_images_with_dotted_names_have_the_labels_beside_them(tmp_path):
     assert "the numbers 0 to 1" in summary and "left out" not in summary
 
 
-def test_system_files_are_skipped_with_a_warning(tmp_path, caplog):
+def test_system_files_are_skipped_with_a_remark(tmp_path, caplog):
+    caplog.set_level("INFO", "pixel_quorum")
     names = ("a/._x.jpg", "a/.DS_Store", "a/Thumbs.db", "__MACOSX/a/._x.jpg", "b/__MACOSX/x.jpg")
     content = encode(PHOTO)
     data = open_tar(

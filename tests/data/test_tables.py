@@ -129,7 +129,6 @@ def test_missing_labels_do_not_shift_class_indices(tmp_path, cells, expected):
             ["cat", "dog", "3"],
             r"images.csv:4: Expected a class name like 'cat' on line 2, but found '3'",
         ),
-        (["cat", "none"], r"images.csv:3: Expected a class name, or an empty cell .* found 'none'"),
         (["1", "1.000"], r"images.csv:3: Expected a class index .* found '1.000'"),
         (["1", "2.5"], r"images.csv:3: Expected a class index .* found '2.5'"),
     ],
@@ -213,8 +212,8 @@ def test_similar_class_names_stay_apart(tmp_path, caplog):
     assert not caplog.records
 
 
-def test_unknown_columns_become_attributes_with_a_warning(tmp_path, caplog):
-    with caplog.at_level(logging.WARNING):
+def test_unknown_columns_become_attributes_with_a_remark(tmp_path, caplog):
+    with caplog.at_level(logging.INFO):
         (entry,) = read_entries(tmp_path, "path,Lable,Art\na.png,3,cat\n")
     assert entry[1] is None and entry[-1] == {"Lable": "3", "Art": "cat"}
     assert "kept as attributes: Lable, Art. These known columns are absent" in caplog.text

@@ -412,13 +412,11 @@ def test_tables_with_different_class_orders_are_matched_by_name(tmp_path):
         list(Images(name="x", path=str(tmp_path)).index())
 
 
-def test_numeric_folders_with_an_ambiguous_order_require_a_setting(tmp_path):
+def test_numeric_folders_are_names_unless_a_setting_makes_them_indices(tmp_path):
     for name in ("2", "10"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "0.png").write_bytes(make_png(0))
-    with pytest.raises(UsageError, match=r"dataset.labels=numbers .* dataset.labels=names"):
-        list(Images(name="x", path=str(tmp_path)).index())
-    for labels, classes in {"numbers": [10, 2], "names": [0, 1]}.items():
+    for labels, classes in {"numbers": [10, 2], "names": [0, 1], None: [0, 1]}.items():
         data = Images(name="x", path=str(tmp_path), labels=labels)
         assert [data.read(ref).label for ref in data.index()] == classes
 

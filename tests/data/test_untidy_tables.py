@@ -47,6 +47,7 @@ def test_the_columns_of_roboflow_are_the_classes(folder):
 
 
 def test_other_columns_of_flags_are_offered_as_classes(folder, caplog):
+    caplog.set_level("INFO", "pixel_quorum")
     list(read_list(folder / "a.csv", FLAGS).index())
     assert """'dataset.label=[crack,"deep dent"]'""" in caplog.text
 

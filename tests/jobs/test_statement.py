@@ -71,21 +71,23 @@ def test_a_sound_run_states_its_facts_in_a_few_lines_without_an_alarm(sound_outp
     assert find_statement(sound_output).splitlines()[1:] == [
         "  input: shorter side resized to 64, bilinear, centre crop of 32 x 32, RGB, divided by "
         "255, mean 0.5, std 0.5 [given]",
-        "  explained: the predicted class [default; change with target=]; saliency: the logit; "
-        "occlusion: the probability",
-        "  masking: 7 x 7 patches, set to 0 after the normalisation (mid-grey) [default; "
-        "change with players=, masking=]; scored by the area under the curves",
     ]
     assert "the weights pets.pth [given]; a softmax over 2 classes" in sound_output
     assert "ASSUMED" not in sound_output
 
 
 def test_every_output_has_the_facts_of_the_terminal(sound_output):
-    statement = find_statement(sound_output)
     result = load_comparison("sound")
+    statement = find_statement(result.statement)
+    assert "saliency: the logit" in statement and "occlusion: the probability" in statement
+    assert [x for x in statement.splitlines() if "explained: " not in x] == [
+        *find_statement(sound_output).splitlines(),
+        "  masking: 7 x 7 patches, set to 0 after the normalisation (mid-grey) [default; "
+        "change with players=, masking=]; scored by the area under the curves",
+    ]
     texts = summarize_curves(open_rows("sound", CURVES), AggregationOptions()).document.texts
     checked = capture("check", "pets", *NETWORK, STATED, "methods=[saliency,occlusion]", "images=2")
-    for text in (result.statement, texts["results/statement"], checked):
+    for text in (texts["results/statement"], checked):
         assert sorted(re.split("[;\n]", find_statement(text))) == sorted(
             re.split("[;\n]", statement)
         )
@@ -185,7 +187,7 @@ def test_a_module_from_python_is_stated_without_an_alarm(capsys, without_report)
         pets.network(), "pets", methods="random_0", transform=transform, out="python", workers=0
     )
     statement = find_statement(capsys.readouterr().out)
-    assert statement == find_statement(result.statement)
+    assert find_statement(result.statement).startswith(statement)
     assert "its own weights [given]" in statement and "ASSUMED" not in statement
 
 

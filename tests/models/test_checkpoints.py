@@ -204,8 +204,18 @@ def test_inception_checkpoints_need_their_input_transform(name, tmp_path):
             assert torch.equal(loaded(x_BCHW), network(x_BCHW))
 
 
+def test_an_auxiliary_classifier_may_keep_the_classes_of_the_release(tmp_path):
+    network = torchvision.models.googlenet(init_weights=False).eval()
+    network.fc = torch.nn.Linear(network.fc.in_features, 5)
+    torch.save(network.state_dict(), tmp_path / "tuned.pth")
+    kwargs = {"transform_input": False}
+    loader = TorchvisionModel(name="googlenet", weights=f"{tmp_path}/tuned.pth", kwargs=kwargs)
+    x_1CHW = torch.randn(1, 3, 64, 64)
+    assert torch.equal(loader.load_network().eval()(x_1CHW), network(x_1CHW))
+
+
 @pytest.mark.thorough
-def test_a_downloaded_release_keeps_its_preprocessing(tmp_path, caplog):
+def test_a_downloaded_release_keeps_its_preprocessing(tmp_path):
     module = timm.create_model("tf_efficientnet_b0", **CLASSES)
     means = {}
     for file in ("tf_efficientnet_b0.ap_in1k.pth", "tf_efficientnet_b0_ns-c0e6a31c.pth", "w.pth"):
@@ -213,7 +223,6 @@ def test_a_downloaded_release_keeps_its_preprocessing(tmp_path, caplog):
         spec = {"weights": f"{tmp_path}/{file}", "kwargs": CLASSES}
         means[file] = TimmModel(name="tf_efficientnet_b0", **spec).load().preprocessing["mean"][0]
     assert list(means.values()) == [0.5, 0.485, 0.485]
-    assert caplog.text.count("differ in mean and std, and the file does not record them") == 1
 
 
 def test_a_layer_after_the_network_is_not_dropped_unless_the_user_says_so(net, tmp_path):

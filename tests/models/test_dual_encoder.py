@@ -292,6 +292,23 @@ def test_prototypes_of_images_recognise_their_crops(
     assert (shared < 0.3) == centre  # Centred prototypes point away from each other.
 
 
+def test_a_head_records_its_size_its_scale_and_its_pooling(crops, tmp_path):
+    encoder = {"name": "test_resnet", "weights": "random"}
+    training = {"pooled": True, "scale": 30, "preprocessing": {"input_size": [3, 32, 32]}}
+    out = str(tmp_path / "head.safetensors")
+    words = ["model.name=test_resnet", "model.weights=random", "model.pooled=true", f"out={out}"]
+    words += ["model.scale=30", "model.preprocessing.input_size=[3,32,32]"]
+    run_job_inline("prototypes", *words, "dataset.name=crops", f"dataset.shards={crops['test']}")
+    model = DualEncoder(**encoder, prototypes=out).load()
+    assert model.input_hw == (32, 32) and model.facts["crop"].source == "recorded"
+    assert (
+        model.weights_hash == DualEncoder(**encoder, **training, prototypes=out).load().weights_hash
+    )
+    assert (
+        model.weights_hash != DualEncoder(**encoder, scale=100, prototypes=out).load().weights_hash
+    )
+
+
 def test_centred_prototypes_are_orthogonal_to_shared_direction():
     embeddings_MD = torch.randn(12, 7) + 3
     labels_M = torch.arange(12) % 4

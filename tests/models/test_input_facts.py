@@ -265,12 +265,6 @@ def transformers_weights_with_the_processor_of_their_base():
 
 
 @way
-def transformers_module_without_a_processor():
-    with pytest.warns(UserWarning, match="no saved image processor"):
-        return Way(load_from_python(build_transformers_resnet()), None, EVERYTHING)
-
-
-@way
 def transformers_clip():
     save_small_models(Path())
     model = load(

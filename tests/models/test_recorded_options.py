@@ -112,15 +112,13 @@ def test_the_path_is_the_only_setting(entries, network, save):
     assert_same_logits(model, network)
 
 
-def test_settings_win_and_the_options_are_printed_once(save, caplog):
+def test_settings_win_and_that_is_printed_once(save, caplog):
     given = {"preprocessing": {"crop_pct": 1.0}, "kwargs": {"global_pool": "avg"}}
     loader = build_loader(save(**OPTIONS), **given)
     for _ in range(2):
         assert loader.load().preprocessing == PREPROCESSING | {"crop_pct": 1.0}
     assert loader.load_network().global_pool.pool_type == "avg"
-    assert caplog.text.count("input_size=(3, 32, 32)") == 1
-    assert "override these recorded options: crop_pct=0.8." in caplog.text
-    assert "assumed: crop_mode=center." in caplog.text
+    assert caplog.text.count("override these recorded options: crop_pct=0.8.") == 1
 
 
 def test_only_another_pooling_changes_the_fingerprint(save):
@@ -214,9 +212,10 @@ def test_labels_are_not_matched_by_a_guess_if_the_recorded_classes_are_unusable(
     model = build_loader(save(**OPTIONS, **entries)).load()
     data = Images(name="photos", path=str(tmp_path / "photos"))
     settings = {"label_check": "stop", "model": {}}
-    result = check_labels(settings, model, data)
-    assert result.stops and "dataset.class_names" in str(result.build_error())
-    assert not check_labels(settings, model, replace(data, class_names=str(names))).stops
+    result = check_labels(settings, model, data, needs_labels=True)
+    assert result.stops and "The checkpoint records class" in result.question
+    named = replace(data, class_names=str(names))
+    assert not check_labels(settings, model, named, needs_labels=True).stops
 
 
 @pytest.mark.parametrize("suffix", ["pth", "safetensors"])

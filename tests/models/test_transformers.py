@@ -192,7 +192,7 @@ def test_checkpoints_with_legacy_tensor_names_load(family, tmp_path, caplog):
             torch.testing.assert_close(
                 model.logits(x_BCHW), network(x_BCHW).logits, atol=1e-4, rtol=0
             )
-    assert "that the model does not have: loss.weight" in caplog.text
+    assert "loss.weight" not in caplog.text
     for changes, message in (
         (
             {"num_labels": 7},
@@ -261,9 +261,8 @@ def test_explain_uses_saved_processor_or_warns(folder, vit):
         p_BK = module(**processor(image, return_tensors="pt")).logits.softmax(1)
     for explanation in (result, explain(folder, image, target=1, grid=2)):
         assert explanation.curve[0].probability[-1] == pytest.approx(float(p_BK[0, 1]), abs=1e-3)
-    with pytest.warns(UserWarning, match="no saved image processor.* 64 x 64"):
-        result = explain(vit, image, target=1, grid=2)
-    assert result.pixels[0].shape == (64, 64, 3)
+    with pytest.raises(UsageError, match="no saved image processor"):
+        explain(vit, image, target=1, grid=2)
 
 
 def test_unloadable_models_raise_one_line_errors(folder, vit, tmp_path_factory, monkeypatch):

@@ -75,8 +75,8 @@ def save_photos(names=NAMES, count=10) -> Images:
     return Images(name="photos", path="photos")
 
 
-def check(model, data, **settings):
-    return label_check.check_labels(SETTINGS | settings, model, data)
+def check(model, data, *, needs_labels=True):
+    return label_check.check_labels(SETTINGS, model, data, needs_labels=needs_labels)
 
 
 def read_outputs(result) -> list[int]:
@@ -119,38 +119,52 @@ def test_the_printed_setting_fixes_the_command(command, kind, colours, cause):
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("job", ["check", "run", "recommend", "undesirable"])
-def test_every_command_that_explains_predictions_stops_on_a_wrong_class_order(job):
+@pytest.mark.parametrize("job", ["check", "run", "undesirable"])
+def test_a_command_that_explains_predictions_leaves_out_labels_in_a_wrong_order(job, capsys):
     save_photos()
     save_weights(COLOURS[[2, 0, 3, 1]])
     job_settings = ("players.grid=2", "methods=[random_0,saliency]")
     if job == "undesirable":
-        job_settings = ("greedy_grid=2", "methods=[undesirable_base]")
-    with pytest.raises(UsageError, match=re.escape("dataset.class_outputs=[1,3,0,2]")):
-        run_job_inline(job, *COMMAND, *job_settings, "target=prediction")
+        job_settings = ("greedy_grid=2", "methods=[undesirable_base]", "dataset.limit=1")
+    assert run_job_inline(job, *COMMAND, *job_settings, "target=prediction") == 0
+    output = capsys.readouterr().out
+    assert re.search(r"They are not used\..*dataset.class_outputs=\[1,3,0,2\]", output)
+    if job == "run":
+        assert set(RunDir("run", CURVES).read(["label"])["label"].to_pylist()) == {None}
+        assert "warning" not in output
 
 
-def test_a_thousand_shuffled_outputs_stop_a_run_that_explains_predictions():
+def test_a_thousand_shuffled_outputs_stop_only_a_run_that_needs_the_labels():
     data = save_photos([f"class{number:02}" for number in range(40)], count=1)
     colours = np.full((1000, 3), -255)
     colours[np.random.default_rng(0).permutation(np.arange(40, 1000))[:40]] = COLOURS[:40]
     colours[:40] = -300  # The outputs with the numbers of the labels are ranked last.
-    result = check(build_model(colours), data, target="prediction")
-    assert result.stops and "dataset.class_outputs" in str(result.build_error())
+    result = check(build_model(colours), data)
+    assert result.stops and "dataset.class_outputs" in result.question
+    result = check(build_model(colours), data, needs_labels=False)
+    assert result.misfit and not result.stops and not result.question
 
 
-def test_an_unnamed_imagenet_model_stops_a_run_that_needs_no_labels():
+def test_an_unnamed_imagenet_model_is_recognised():
     data = save_photos(["n02102040", "n02979186"], count=4)
     colours = np.full((1000, 3), -255)
     colours[[217, 482]] = COLOURS[:2]
     model = build_model(colours)
-    result = check(model, data, target="prediction")
-    assert result.stops and "dataset.class_names=imagenet" in str(result.build_error())
-    result = check(model, replace(data, class_names="imagenet"), target="prediction")
-    assert not result.stops and result.report.facts["accuracy"].startswith("1.000")
-    assert re.search(
-        r": [^,]+ is output 217, [^,]+ is output 482\.$", result.report.facts["labels"]
-    )
+    result = check(model, data)
+    assert result.stops and "dataset.class_names=imagenet" in result.question
+    result = check(model, replace(data, class_names="imagenet"))
+    assert not result.stops and result.facts["accuracy"].startswith("1.000")
+    assert re.search(r": [^,]+ is output 217, [^,]+ is output 482\.$", result.facts["labels"])
+
+
+@pytest.mark.parametrize("count", [1, 2, 4])
+def test_a_few_labels_must_support_their_order(count):
+    data = save_photos(NAMES[:2], count)
+    assert read_outputs(check(build_model(COLOURS[[1, 0]]), data)) == [1, 0]
+    assert not check(build_model(COLOURS[:2]), data).question
+    constant = build_model(COLOURS[[0, 0]])
+    assert check(constant, data).stops
+    assert not check(constant, replace(data, class_outputs="label")).stops
 
 
 @pytest.mark.thorough
@@ -216,12 +230,12 @@ def test_reevaluate_refuses_another_order_and_fails_a_degraded_checkpoint(
     )
 
 
-def test_check_samples_all_classes_and_names_chance(capsys):
+def test_check_samples_all_classes(capsys):
     save_photos(count=20)
     save_weights(COLOURS[[0, 0, 0, 0]])
-    assert run_job_inline("check", *EVALUATE[1:]) == 0
-    output = capsys.readouterr().out
-    assert re.search(r"as configured +0.250", output) and "no better than chance" in output
+    with pytest.raises(UsageError, match="Only 16 of 64 sampled images are correct"):
+        run_job_inline("check", *EVALUATE[1:])
+    assert re.search(r"as configured +0.250", capsys.readouterr().out)
 
 
 def test_accurate_model_is_checked_with_only_32_passes():
@@ -229,20 +243,15 @@ def test_accurate_model_is_checked_with_only_32_passes():
     assert model.n_classes == 4
     model.head.register_forward_hook(lambda _, __, logits: passes.append(len(logits)))
     result = check(model, save_photos(count=20))
-    assert sum(passes) == 32 and not result.report.warnings and not result.model_warnings
+    assert sum(passes) == 32 and not result.question
 
 
-def test_a_saturated_softmax_matters_only_for_curves():
-    (warning,) = check(
-        build_model(COLOURS[:4]), save_photos(), metrics={"regions": {"read": "probability"}}
-    ).model_warnings
-    assert "saturated" in warning
-
-
-def test_the_time_limit_is_reported(monkeypatch):
+def test_a_guess_is_not_confirmed_once_the_time_limit_is_reached(monkeypatch):
+    model, data = build_model(COLOURS[:4]), save_photos()
+    assert check_as_guess(model, data).confirms_input
     monkeypatch.setattr(label_check, "TIME_LIMIT_S", -1)
-    (warning,) = check(build_model(COLOURS[:4]), save_photos()).report.warnings
-    assert "time limit" in warning and "1 of 1 sampled" in warning
+    result = check_as_guess(model, data)
+    assert result.is_cut_short and not result.confirms_input
 
 
 def test_the_natural_order_of_many_classes_is_found_from_one_image_each():
@@ -261,7 +270,7 @@ def test_wrong_names_in_the_model_are_overruled():
     model, data = build_model(COLOURS[[2, 0, 3, 1]], class_names=NAMES), save_photos()
     fixed = replace(data, class_outputs=read_outputs(check(model, data)))
     assert match_classes(fixed, model).names == ["cat", "ant", "dog", "bee"]
-    assert check(model, fixed).report.facts["accuracy"].startswith("1.000")
+    assert check(model, fixed).facts["accuracy"].startswith("1.000")
 
 
 def test_only_a_model_without_names_is_offered_outputs_that_the_folders_lack():
@@ -286,7 +295,7 @@ def test_few_of_many_shards_that_are_sorted_by_class_are_indexed(first, outputs,
 
 def test_weights_that_expect_bgr_are_stopped():
     result = check(build_model(COLOURS[:12, ::-1]), save_photos(list("abcdefghijkl"), count=4))
-    assert result.stops and "(BGR)" in result.report.warnings[0]
+    assert result.stops and "(BGR)" in result.question
     assert read_fix(result.alternative.fix) == ["++model.preprocessing.rgb_channels=[2,1,0]"]
 
 
@@ -294,7 +303,7 @@ def test_a_better_preprocessing_stops_a_model_that_stays_weak():
     """Even with BGR, the model knows only six of the twelve classes."""
     colours = np.concatenate([COLOURS[:6, ::-1], COLOURS[12:18]])
     result = check(build_model(colours), save_photos(list("abcdefghijkl"), count=6))
-    assert result.stops and "(BGR)" in result.report.warnings[0]
+    assert result.stops and "(BGR)" in result.question
     assert result.alternative.is_correct_N.mean() < 0.7
 
 
@@ -386,4 +395,4 @@ def test_a_second_spelling_that_shifts_the_classes_stops():
 
 def test_a_second_spelling_is_not_blamed_for_other_surplus_classes():
     result = check(build_model(COLOURS[:2]), save_photos(("ant", "ant_", "bee", "cow"), 3))
-    assert not any("Spell them" in warning for warning in result.report.warnings)
+    assert "Spell them" not in result.question

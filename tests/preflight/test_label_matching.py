@@ -153,7 +153,7 @@ def test_the_advice_names_the_estimated_outputs_that_few_images_confirm(out, tmp
 def test_labels_that_do_not_fit_stop_a_run_and_the_later_uses_of_its_rows(out, tmp_path):
     advice = r"numbered from 0.*dataset\.class_outputs"
     with pytest.raises(UsageError, match=advice):
-        run_job_inline(*RENUMBERED, f"out={out}")
+        run_job_inline(*RENUMBERED, f"out={out}", "target=label")
     assert run_job_inline(*RENUMBERED, f"out={out}", "label_check=skip") == 0
     promotion = ("reevaluate", "promote=true", "baseline=main", f"baselines={tmp_path}")
     for command in (("aggregate", "subset=correct", "gallery=0"), (*promotion, "plugins=[tests]")):
@@ -186,7 +186,9 @@ def check_numbers(folder, network, labels, colours, **settings):
         members |= {f"{number}.png": encode(draw(colour), "PNG"), f"{number}.cls": b"%d" % label}
     data = Shards(name="x", shards=str(write_tar(folder / "x.tar", members)), **settings)
     model = Model(module=network, preprocessing=build_resize_config((3, 16, 16), 0.5, 0.5))
-    return label_check.check_labels({"label_check": "stop", "model": {}}, model, data)
+    return label_check.check_labels(
+        {"label_check": "stop", "model": {}}, model, data, needs_labels=True
+    )
 
 
 @pytest.mark.parametrize(
@@ -210,11 +212,10 @@ def test_a_class_that_is_taken_for_a_similar_class_keeps_its_place_in_a_sorted_s
     assert read_fix(str(result.build_error())) == ["dataset.class_outputs=[0,217,482,701]"]
 
 
-def test_labels_without_any_relation_stop_but_those_of_a_weak_model_do_not(tmp_path):
+def test_labels_without_any_relation_stop_unless_the_order_is_given(tmp_path):
     network, labels = build_network(), np.arange(40) + 900
     assert check_numbers(tmp_path, network, labels, labels % 4).stops
-    network[2].bias.data[labels] = -15  # The labels now follow the mistakes.
-    assert not check_numbers(tmp_path, network, labels, labels % 4).stops
+    assert not check_numbers(tmp_path, network, labels, labels % 4, class_outputs="label").stops
 
 
 def test_the_first_classes_of_a_model_that_confuses_the_last_do_not_stop(tmp_path):
@@ -226,7 +227,7 @@ def test_the_first_classes_of_a_model_that_confuses_the_last_do_not_stop(tmp_pat
 def test_a_list_of_outputs_must_cover_all_labels(tmp_path):
     labels = np.arange(4)
     result = check_numbers(tmp_path, build_network(), labels, labels, class_outputs=[0, 217])
-    assert result.stops and "labels go up to 3" in result.report.warnings[0]
+    assert result.stops and "labels go up to 3" in result.question
 
 
 @pytest.mark.parametrize("accuracy", [0.2, 0.5, 0.9])
@@ -257,7 +258,7 @@ def test_a_shift_is_named_and_then_gives_right_labels(outputs, n_outputs, shift,
         f"dataset.class_outputs=label{shift:+}"
     ]
     result = check_numbers(*arguments, colours, class_outputs=f"label{shift:+}")
-    assert not result.stops and result.report.facts["accuracy"].startswith("1.000")
+    assert not result.stops and result.facts["accuracy"].startswith("1.000")
 
 
 def test_a_subset_with_a_gap_is_not_taken_for_a_shift(tmp_path):
@@ -272,15 +273,17 @@ def test_a_model_that_overrates_all_grades_is_not_taken_for_a_shift(tmp_path):
     assert not (result.alternative and result.alternative.misnames_outputs)
 
 
-def test_a_shift_stops_a_run_that_explains_predictions(out, tmp_path):
+def test_a_run_that_explains_predictions_names_a_shift_and_stores_no_labels(out, tmp_path, capsys):
     members = {}
     for colour, output in enumerate(OUTPUTS):
         members[f"{colour}.png"] = encode(draw(colour), "PNG")
         members[f"{colour}.cls"] = b"%d" % (output + 1)
     command = ("run", str(write_tar(tmp_path / "x.tar", members)), *SETTINGS, f"out={out}")
-    with pytest.raises(UsageError, match="count from 1") as stop:
-        run_job_inline(*command, "report=false")
-    assert run_job_inline(*command, "report=false", *read_fix(str(stop.value))) == 0
+    assert run_job_inline(*command, "report=false") == 0
+    assert {x["label"] for x in read_rows(out)} == {None}
+    output = capsys.readouterr().out
+    assert "count from 1" in output
+    assert run_job_inline(*command, "report=false", *read_fix(output)) == 0
     assert {(x["label"], x["prediction"]) for x in read_rows(out)} == {(x, x) for x in OUTPUTS}
 
 

@@ -19,9 +19,8 @@ from torch import nn
 
 from pixel_quorum.data.shards import Shards
 from pixel_quorum.models import Model
-from pixel_quorum.models.own_preprocessing import IMAGENET_DEFAULTS
 from pixel_quorum.models.preprocessing import build_resize_config
-from pixel_quorum.models.sources import assign_sources
+from pixel_quorum.models.sources import assign_sources, describe_release
 from pixel_quorum.preflight.label_check import check_labels
 from pixel_quorum.preflight.preprocessing import NORMALISATIONS
 from tests.support.files import encode, write_tar
@@ -111,9 +110,14 @@ class Task:
         return replace(self.model, preprocessing=others[self.rng.integers(len(others))])
 
 
+def check(model: Model, data: Shards):
+    return check_labels(SETTINGS, model, data, needs_labels=True)
+
+
 def check_as_guess(model: Model, data: Shards):
-    """Run the check for a model whose preprocessing nobody has stated."""
-    return check_labels(SETTINGS, replace(model, sources=assign_sources(IMAGENET_DEFAULTS)), data)
+    """Run the check for a model whose preprocessing is only that of its architecture's release."""
+    release = describe_release("x", has_its_weights=False)
+    return check(replace(model, sources=assign_sources(release)), data)
 
 
 def count_outcomes(seeds: range, folder: Path) -> Counter:
@@ -122,7 +126,7 @@ def count_outcomes(seeds: range, folder: Path) -> Counter:
     for seed in seeds:
         task = Task(seed, folder)
         accuracy = task.measure_accuracy(task.model)
-        result = check_labels(SETTINGS, task.model, task.data)
+        result = check(task.model, task.data)
         counts["correct", "all"] += 1
         counts["correct", "below 60%"] += accuracy < 0.6
         counts["correct", "named"] += result.alternative is not None
@@ -131,7 +135,7 @@ def count_outcomes(seeds: range, folder: Path) -> Counter:
         faults = {"class_outputs": task.permute_classes(), "mean": task.change_normalisation()}
         for setting, model in faults.items():
             if accuracy - task.measure_accuracy(model) > 0.2:
-                result = check_labels(SETTINGS, model, task.data)
+                result = check(model, task.data)
                 fix = result.alternative.fix if result.alternative else ""
                 counts[setting, "all"] += 1
                 counts[setting, "named"] += f".{setting}=" in fix

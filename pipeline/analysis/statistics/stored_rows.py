@@ -79,7 +79,7 @@ class StoredRows:
         all_rows = all_rows.unify_dictionaries().combine_chunks()
         is_preferred = parts.mark_preferred_rows(all_rows, kind.identity_columns)
         if n_duplicates := int((~is_preferred).sum()):
-            logger.warning(
+            logger.info(
                 "out=%s: %d rows occur twice. Each of them is counted once.", run.out, n_duplicates
             )
 

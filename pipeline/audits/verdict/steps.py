@@ -19,7 +19,7 @@ from ...runtime.run.session import RunSession
 from ...studies.base import AggregationOptions
 from ...studies.base.work import Work
 from ...studies.base.work.class_level import fit_class_level, fit_label_column
-from ...studies.base.work.class_matching import describe_renamed_classes, describe_surplus_classes
+from ...studies.base.work.class_matching import describe_renamed_classes
 from ..findings.base.step_runner import HelperStudy
 from ..findings.build import build as build_findings_work
 from ..findings.image_rows import mark_sampled
@@ -57,16 +57,7 @@ def check_threshold(threshold: float | None, model: Model) -> None:
         )
 
 
-def check_classes(settings: Mapping[str, Any], work: Work) -> list[str]:
-    """Return a warning, or raise UsageError, if the data has classes that cannot be the model's."""
-    if not (doubt := describe_surplus_classes(work.data, work.model)):
-        return _check_renamed_folders(settings, work)
-    if settings["label_check"] == "stop":
-        raise UsageError(f"{doubt} To audit these labels as they are, add label_check=warn.")
-    return [] if work.classes.warning else [doubt]
-
-
-def _check_renamed_folders(settings: Mapping[str, Any], work: Work) -> list[str]:
+def check_renamed_folders(settings: Mapping[str, Any], work: Work) -> list[str]:
     """Ask whether folders with none of the user's class names are classes, or else cameras."""
     data, reading = work.data, describe_renamed_classes(work.data)
     is_confirmed = (

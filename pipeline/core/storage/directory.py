@@ -88,7 +88,7 @@ class RunDir(Storage):
             )
         rows = parts.drop_duplicate_rows(all_rows, self.kind.identity_columns)
         if n_duplicates := len(all_rows) - len(rows):
-            logger.warning(
+            logger.info(
                 "out=%s: %d rows occur twice, and each counts only once. `pixel-quorum compact` "
                 "removes the duplicates.",
                 self.out,

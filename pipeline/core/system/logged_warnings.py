@@ -36,6 +36,7 @@ class _Collector(logging.Handler):
 
 
 _printer = _Collector(prints=True)
+_assumptions: list[str] = []
 
 
 @contextmanager
@@ -44,6 +45,7 @@ def print_warnings() -> Iterator[None]:
     logger = logging.getLogger(PACKAGE)
     outer_messages, is_nested = _printer.messages, _printer in logger.handlers
     _printer.messages = []
+    _assumptions.clear()
     logger.addHandler(_printer)
     try:
         yield
@@ -58,10 +60,15 @@ def list_given_warnings() -> list[str]:
     return list(_printer.messages)
 
 
+def keep_assumption(line: str) -> None:
+    """Keep a line on a guess that stands, which `repeat_warnings` states beside the result."""
+    _assumptions.append(line)
+
+
 def repeat_warnings() -> None:
-    """Print the warnings of the current command again, for a reader of its result."""
-    for message in list_given_warnings():
-        print(f"warning: {message}", flush=True)
+    """Print the assumptions and the warnings of the current command again, below its result."""
+    for line in (*dict.fromkeys(_assumptions), *(f"warning: {x}" for x in list_given_warnings())):
+        print(line, flush=True)
 
 
 @contextmanager

@@ -5,7 +5,6 @@ import re
 import unicodedata
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import pairwise
 from typing import Any
 
 from ...errors import UsageError
@@ -63,10 +62,9 @@ def index_class_directories(
     """Assign a class index to each class directory.
 
     The value "numbers" of `labels` reads each name as a class index. "names" and None number the
-    directories alphabetically, but None refuses numbers whose numerical order is different.
+    directories alphabetically, as torchvision does. A run tests that order against its model.
     `option` is the name of that setting in error messages.
     """
-    sorted_names = sorted(set(names))
     numbers = {name: _parse_class_index(name) for name in names}
     non_numbers = [name for name, number in numbers.items() if number < 0]
     if labels == "numbers":
@@ -76,23 +74,7 @@ def index_class_directories(
                 f"Rename the directory, or set {option}=names."
             )
         return numbers
-    if labels != "names" and not non_numbers:
-        _check_orders_agree(sorted_names, numbers, option)
-    return {name: label for label, name in enumerate(sorted_names)}
-
-
-def _check_orders_agree(
-    sorted_names: Sequence[str], numbers: Mapping[str, int], option: str
-) -> None:
-    """Raise UsageError if numbered class directories sort differently as text and as numbers."""
-    for name, next_name in pairwise(sorted_names):
-        if numbers[name] > numbers[next_name]:
-            raise UsageError(
-                f"The class directories are numbers, and {name!r} sorts before {next_name!r}, so "
-                f"their class indices are ambiguous. Set {option}=numbers to use the numbers as "
-                f"class indices, or {option}=names to number the directories alphabetically, as "
-                "torchvision's ImageFolder does."
-            )
+    return {name: label for label, name in enumerate(sorted(set(names)))}
 
 
 def list_class_names(index: Mapping[str, int]) -> list[str]:
@@ -106,15 +88,16 @@ def interpret_label_column(cells: Mapping[str, int], *, names_only: bool = False
     """Decide whether a label column holds class indices, booleans or class names.
 
     If all labels are integers, they are class indices. `false` is class 0 and `true` is class 1.
-    Other labels are class names, which are numbered in alphabetical order.
+    Other labels are class names, which are numbered in alphabetical order. `none` is a name among
+    names, and no label among integers.
 
     Args:
         cells: Each distinct text in the column, with the number of its first line.
         names_only: Whether every non-empty cell is a class name, even `7`, `none` or `n/a`.
 
     Raises:
-        AmbiguousLabelError: If the column mixes class indices and names, has `none` among names, or
-            has `NA` among codes such as `EU`.
+        AmbiguousLabelError: If the column mixes class indices and names, or has `NA` among codes
+            such as `EU`.
     """
     missing = [cell for cell in cells if (not cell if names_only else is_missing_value(cell))]
     unlabelled: dict[str, int | None] = dict.fromkeys(missing)
@@ -135,7 +118,7 @@ def interpret_label_column(cells: Mapping[str, int], *, names_only: bool = False
     if numbers and not are_ids:
         raise _build_mixed_labels_error(numbers, names, cells)
     are_codes = all(len(name) <= _MAX_CODE_LETTERS for name in names)
-    if unclear := nones or [cell for cell in missing if are_codes and cell.casefold() == "na"]:
+    if unclear := [cell for cell in missing if are_codes and cell.casefold() == "na"]:
         raise AmbiguousLabelError(unclear[0], "a class name, or an empty cell for a missing label")
     index, class_names = _number_alphabetically(labels)
     return LabelColumn(unlabelled | index, class_names)

@@ -190,7 +190,7 @@ class CsvFile:
         if columns:
             absent = [name for name in OPTIONAL_COLUMNS if name not in table.known_columns]
             group = self._settings_group
-            logger.warning(
+            logger.info(
                 "%s: These columns are kept as attributes: %s. These known columns are absent: "
                 "%s.%s",
                 table.path,
@@ -200,7 +200,7 @@ class CsvFile:
                 "" if self._labels.columns else f" {advise_on_label_columns(table, group)}",
             )
         if not all(table.header):
-            logger.warning("%s: The column without a name is left out.", table.path)
+            logger.info("%s: The column without a name is left out.", table.path)
         return columns
 
     def _get_box_class(self, fields: list[str]) -> BoxClass:

@@ -17,5 +17,5 @@ class Zero(PixelMasking):
     component_id: ClassVar[str] = "pipeline.masking.zero.Zero"
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
-        """Return a zero of the shape (1, 1, 1)."""
-        return torch.zeros((1, 1, 1), device=image_CHW.device)
+        """Return a zero (1, 1, 1), or what the network's own normalisation turns into zero."""
+        return torch.tensor(model.inner_zero or [0.0], device=image_CHW.device)[:, None, None]

@@ -12,6 +12,7 @@ from safetensors import SafetensorError, safe_open
 from torch import Tensor
 
 from .checkpoint_files import INDEX_SUFFIX, is_safetensors, load_checkpoint_file
+from .normalising_buffers import BUFFER_NAME, read_normalisation
 from .numpy_values import PickledArray
 from .weights import find_state_dicts
 
@@ -22,7 +23,6 @@ SECTIONS = (*TRAINING_SECTIONS, *DATA_SECTIONS, *OTHER_SECTIONS, "pretrained_cfg
 """The nested entries that are searched. Other entries may describe an augmentation or a teacher."""
 TRANSFORM_KEY = re.compile(r"((val|eval|test|train|data)_)?(transforms?|preprocess|normali[sz]e)")
 """The entries in which a `Normalize` of torchvision states the mean and the std."""
-BUFFER_NAME = re.compile(r"(?:.*[._])?(?<!running_)(mean|std)")
 BUFFERS_KEY = "normalising buffers"
 """The entry for a mean and a std among the weights, with which a network normalises its input."""
 MAX_DEPTH = 6
@@ -56,13 +56,9 @@ def read_checkpoint_entries(path: str) -> dict[str, Any]:
 
 
 def _read_buffers(tensors: Iterable[tuple[str, Tensor]]) -> dict[str, Any]:
-    """Return the entry `BUFFERS_KEY`, if some weights are a mean and a std of three colours."""
-    values = {
-        match[1]: [float(str(value)) for value in tensor.float().flatten().numpy(force=True)]
-        for name, tensor in tensors
-        if (match := BUFFER_NAME.fullmatch(name)) and tensor.numel() == 3
-    }
-    return {BUFFERS_KEY: values} if len(values) == 2 else {}
+    """Return the entry `BUFFERS_KEY`, if some weights are a normalisation."""
+    values = read_normalisation(tensors)
+    return {BUFFERS_KEY: values} if values else {}
 
 
 def iter_sections(entries: Mapping[Any, Any]) -> Iterator[dict[str, Any]]:

@@ -18,6 +18,7 @@ from ...core.system.devices import is_out_of_memory
 from ...core.system.foreign_models import FASTAI_WEIGHTS_ADVICE, are_fastai_weights
 from ...errors import UsageError
 from ..classifier_head import find_classifier_path
+from .normalising_buffers import BUFFER_NAME, read_normalisation
 
 logger = logging.getLogger(__name__)
 
@@ -93,7 +94,15 @@ def load_matching_weights(
     if ignored and not is_encoder and getattr(module, "num_classes", None) != 0:
         _check_no_layer_follows(module, expected, ignored, source)
         _check_wrapper_has_no_effect(expected, ignored, source)
-    if ignored_names := list(ignored):
+    # `RecordedOptions` applies a normalisation.
+    is_applied = not is_encoder and bool(read_normalisation(ignored.items()))
+    ignored_names = [
+        name
+        for name in ignored
+        if not (is_applied and BUFFER_NAME.fullmatch(name))
+        and not any(part in name.lower() for part in TRAINING_NAME_PARTS)
+    ]
+    if ignored_names:
         logger.warning(
             "model.weights=%s: Ignoring %s that the model does not have: %s.",
             source,

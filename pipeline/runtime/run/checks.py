@@ -33,7 +33,7 @@ def build_checked_request(
     statement = ""
     if work.kind.study == registry.MAIN_STUDY:
         check_assumptions(work)
-        statement = state_work(settings, work).format_text()
+        statement = state_work(settings, work).format_text(is_brief=True)
     return build_request(work, settings, images, statement)
 
 

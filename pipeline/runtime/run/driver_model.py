@@ -14,6 +14,7 @@ from .workers.worker_cache import build_model_key
 if TYPE_CHECKING:
     from ...core.storage import RunDir
     from ...models import Model
+    from ...preflight.label_check import LabelCheck
     from ...studies.base.work import Work
     from .user_code.examiner import Examiner
     from .user_code.trial_calls import TrialCalls
@@ -35,7 +36,7 @@ class DriverModel:
         self._trials: dict[str, Trials] = {}
         self._calls: dict[str, TrialCalls] = {}
         self._key = ""
-        self._checked_setups: set[str] = set()
+        self._label_checks: dict[str, LabelCheck] = {}
         self._weights_by_files: dict[str, set[str]] = {}
         self._announced_matches: set[str] = set()
 
@@ -94,23 +95,26 @@ class DriverModel:
                 )
             weights.add(work.model.weights_hash)
 
-    def check_labels(self, settings: Settings, work: Work) -> list[str]:
-        """Check each model against each dataset once, and return the new warnings.
+    def resolve_facts(self, settings: Settings, work: Work) -> LabelCheck:
+        """Check each model against each dataset once, and say what has been found.
 
         Steps have no `label_check`, and skip it.
 
         Raises:
-            UsageError: If the labels do not fit, or another preprocessing is far better.
+            UsageError: If a fact that the results need is wrong, or is a guess without support.
         """
-        from ...preflight.label_check import check_before_run
+        from ...preflight.label_check import LabelCheck, needs_class_order, resolve_facts
 
+        if "label_check" not in settings:
+            return LabelCheck()
         dataset = read_options(RunOptions, settings).dataset
-        setup = repr([self._key, {**dataset, "slice": None, "limit": None}])
-        if "label_check" not in settings or setup in self._checked_setups:
-            return []
-        warnings = check_before_run(settings, work.model, work.data)
-        self._checked_setups.add(setup)
-        return warnings
+        needs_labels = needs_class_order(settings, work)
+        setup = repr([self._key, {**dataset, "slice": None, "limit": None}, needs_labels])
+        if setup not in self._label_checks:
+            result = resolve_facts(settings, work.model, work.data, needs_labels=needs_labels)
+            result.announce()
+            self._label_checks[setup] = result
+        return self._label_checks[setup]
 
 
 def _check_external_files(work: Work) -> None:

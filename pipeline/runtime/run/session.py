@@ -226,11 +226,16 @@ class RunSession(ExitStack):
             from .reuse.inspection import Inspector  # It imports PyTorch.
 
             work, request, sites = self._build_request(study, settings)
-            self.model.check_labels(settings, work)
+            resolved = self.model.resolve_facts(settings, work).update_settings(request.settings)
+            if resolved != request.settings:
+                work, request = self._rebuild_request(resolved, work, request)
+                sites = self._open_sites(study, resolved, work)
             self._try_own_code(directory, request.settings, work, code, sites)
         if study.name in registry.STUDIES_WITH_FAST_COPY:
             work, request = self._settle_ranking(directory, work, request)
             sites = self._open_sites(study, request.settings, work)
+        if request.settings["dataset"] != settings["dataset"]:
+            cache_key = None  # Only the model can tell how the labels are read.
         rows = self._open_rows(directory, code.add_versions(request, work))
         inspector = Inspector(directory, work, code, options, sites)
         run = Run(options, directory, name, study, rows, inspector, cache_key)
@@ -373,6 +378,16 @@ class RunSession(ExitStack):
         sites = self._open_sites(study, settings, work)
         return work, build_checked_request(work, settings, sites, self.model), sites
 
+    def _rebuild_request(
+        self, settings: Settings, work: Work, request: Request
+    ) -> tuple[Work, Request]:
+        """Return the work and the request for settings that hold the resolved facts."""
+        from ...studies.base.statement import state_work
+
+        work = registry.build_work(work.kind.study, settings, model=self.model.load(settings))
+        statement = request.statement and state_work(settings, work).format_text(is_brief=True)
+        return work, build_request(work, settings, request.images, statement)
+
     def _open_sites(self, study: StudyRuns, settings: Settings, work: Work) -> Sites:
         """Decide where the user's code is tried. Nothing is started or called yet.
 
@@ -450,8 +465,6 @@ class RunSession(ExitStack):
         self, directory: RunDir, cached: Request, settings: Settings, data: Shards
     ) -> CurrentRows | None:
         """Return the rows of a cached request, unless it may have work. This takes the lock."""
-        if data.list_open_class_levels():  # Only the model can choose among them.
-            return None
         if cached.split_stamp and cached.split_stamp != stamp_split(data):
             return None
         request = replace(cached, settings=settings, images=list(data.select_samples()))

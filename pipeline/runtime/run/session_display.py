@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 from ...core.system.counts import format_count
-from ...core.system.fact_lines import print_facts
+from ...core.system.fact_lines import ASSUMED, print_facts
+from ...core.system.logged_warnings import keep_assumption
 from .progress import Progress
 from .reuse.worklist import Worklist
 from .status import Status
@@ -79,6 +80,9 @@ class SessionDisplay:
         known = self._statements[-1].splitlines() if self._statements else []
         print_facts("\n".join([headline, *(line for line in lines if line not in known)]))
         self._statements.append(statement)
+        for line in (headline, *lines):
+            if ASSUMED in line:
+                keep_assumption(line.strip())
 
     def open_progress(self, out: str, study: str, devices: str) -> None:
         """Name the workers' devices if they have changed, and start the display if necessary."""

@@ -77,8 +77,11 @@ class Statement:
         """Return those of some facts that apply, in the given order."""
         return [self.facts[name] for name in names if name in self.facts]
 
-    def format_text(self) -> str:
-        """Return the lines for a terminal. They leave out what holds for nearly every run."""
+    def format_text(self, *, is_brief: bool = False) -> str:
+        """Return the lines for a terminal. They leave out what holds for nearly every run.
+
+        With `is_brief`, the target and the masking are stated only if the user has changed them.
+        """
         decoding = [fact for fact in self.select(*DECODING_FACTS) if not is_default(fact)]
         output = [x for x in self.select("output", "gradients") if x.value != "logits"]
         network = self.select("weights", "arguments", "precision", "activation")
@@ -88,6 +91,9 @@ class Statement:
             "explained": [*self.select("target", "methods", "layers", "orders"), *output],
             "masking": self.select(*MASKING_FACTS, *SCORING_FACTS),
         }
+        if is_brief:
+            is_changed = any(x.source == "given" for x in lines["explained"] + lines["masking"])
+            lines = lines if is_changed else {"input": steps}
         headline = f"Model {self.model}".rstrip() + f": {_format_facts(network)}" * bool(network)
         text = format_block(headline, [(title, _format_facts(x)) for title, x in lines.items()])
         return text.replace(f"[from the release {self.model}]", "[from its release]")
@@ -337,6 +343,8 @@ def _format_source(facts: Sequence[Fact]) -> str:
         return ""
     if is_default(first):
         return f"[default; change with {', '.join(f'{name}=' for name in settings)}]"
+    if first.source == "confirmed":
+        return f"[from {first.origin}; confirmed by the labels]"
     if not first.is_assumed:
         return "[given]" if first.source == "given" else f"[from {first.origin}]"
     keys = [x.removeprefix(PREPROCESSING_PREFIX) for x in settings]

@@ -260,13 +260,13 @@ def test_no_image_is_searched_twice_by_the_two_rounds_or_a_repeated_command(scen
 
 
 @pytest.mark.slow
-def test_a_phrase_that_the_detector_would_cut_is_rejected(released_networks, capsys):
+def test_a_phrase_that_the_detector_would_cut_is_rejected(released_networks, caplog):
     search = ObjectSearch(None, FindingsOptions())
     for label, n_adjectives in enumerate((9, 10)):
         phrase = "small " * n_adjectives + "cat"
         search.located["classes"][str(label)] = {"phrase": phrase, "problem": None}
     assert search._prepare_networks() is None
-    assert list(search._phrases) == [0] and "Remove 1 of its words" in capsys.readouterr().out
+    assert list(search._phrases) == [0] and "Remove 1 of its words" in caplog.text
 
 
 @pytest.mark.slow

@@ -147,6 +147,7 @@ def test_missing_part_raises_file_not_found():
 
 
 def test_row_stored_in_two_parts_is_read_once(tmp_path, caplog):
+    caplog.set_level("INFO", "pixel_quorum")
     run = RunDir(str(tmp_path), CURVES)
     names = [
         write_part(run, [make_row("a", seconds=1.0), make_row("b")]),

@@ -1,5 +1,6 @@
 """Run the steps that locate objects, and decide for which classes the boxes can be trusted."""
 
+import logging
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -18,6 +19,8 @@ from ..rows import Group, ImageRecord, format_image_id
 from ..sampling import MAX_OBJECT_SHARE
 from ..stress import MAX_EXAMINED_MISTAKES
 from .phrases import N_CHECKED_IMAGES, convert_to_phrase, names_an_object
+
+logger = logging.getLogger(__name__)
 
 MAX_LOCATED_IMAGES = 48
 """The size of the sample of each class. The detector costs as much as ten passes of a ResNet-18."""
@@ -234,7 +237,7 @@ class ObjectSearch:
             if n_tokens := count_excess_tokens(detector, phrase):
                 problem = f"The phrase {phrase!r} is too long for the detector."
                 setting = name_option("phrases")
-                print(f"warning: {problem} Remove {n_tokens} of its words with {setting}.")
+                logger.warning("%s Remove %d of its words with %s.", problem, n_tokens, setting)
                 self._reject_class(label, problem)
 
     def _choose_phrases(
@@ -249,7 +252,7 @@ class ObjectSearch:
             labels = find_model_classes(str(name), class_names)
             if samples.keys().isdisjoint(labels):
                 setting = name_option(f"phrases.{name}")
-                print(f"warning: {setting} is ignored, because no image has this class.")
+                logger.warning("%s is ignored, because no image has this class.", setting)
             phrases |= dict.fromkeys(labels, str(phrase))
         for label, sample in sorted(samples.items()):
             phrase = phrases.get(label, "")

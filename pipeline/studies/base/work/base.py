@@ -19,6 +19,7 @@ import pyarrow.compute as pc
 import torch
 from torch import Tensor
 
+from ....attribution.metrics.protocol import MetricTraits
 from ....core.components import compute_fingerprint
 from ....core.components.plugin_errors import locate_plugin_error
 from ....core.components.user_code.debugging import notice_error
@@ -463,8 +464,14 @@ class Work:
             if name in stored
         }
 
+    @property
+    def needs_labels(self) -> bool:
+        """Whether a row depends on the output for which a label stands."""
+        metrics = self.metrics.values()
+        return self.target == "label" or any(MetricTraits(x).reads_labels for x in metrics)
+
     def check_labels(self, refs: Iterable[SampleRef]) -> None:
-        """Warn if the dataset's classes do not match the model's, and check that labels exist.
+        """Warn if needed labels have classes without an output, and check that labels exist.
 
         The samples are read only if the run explains the labels, or if `dataset.label` is not the
         default.
@@ -472,7 +479,7 @@ class Work:
         `refs` are the first few samples. `UsageError` is raised if none of them has a label, or if
         labels are explained but no dataset class is a class of the model.
         """
-        if self.classes.warning:
+        if self.classes.warning and self.needs_labels:
             if self.target == "label" and self.classes.has_no_common_class:
                 raise UsageError(f"target=label: {self.classes.warning}")
             logger.warning("labels: %s", self.classes.warning)

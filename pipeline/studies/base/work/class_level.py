@@ -14,20 +14,25 @@ from ....errors import UsageError
 from ....models import Model
 
 
-def fit_class_level(data: Shards, model: Model) -> Shards:
+def fit_class_level(data: Shards, model: Model, *, needs_labels: bool = False) -> Shards:
     """Set `class_level` of a dataset whose folders have several levels that could be classes.
 
     `dataset.class_names` stands in for the model's class names. If several levels fit the model
-    about equally well, `UsageError` is raised.
+    about equally well, `UsageError` is raised. With `needs_labels`, even a single folder is a class
+    if the model has a class of that name.
     """
-    levels = [] if model.output == "scalar" else data.list_open_class_levels()
-    if not levels:
+    layout = data.get_folder_layout() if data.class_level is None else None
+    levels = layout.class_levels if layout else []
+    is_single = needs_labels and len(levels) == 1 and len(set(levels[0].names)) == 1
+    if model.output == "scalar" or not (len(levels) > 1 or is_single):
         return data
     names = (data.names() if data.class_names else None) or list(model.class_names)
     if not all(name.isdecimal() for name in names):
         known = expand_class_spellings(names)
     else:
         known = load_imagenet_spellings() if model.has_imagenet_classes else []
+    if is_single and not any(match_class_names(levels[0].names, known)):
+        return data
     return replace(data, class_level=choose_class_level(levels, known, model.n_classes))
 
 

@@ -21,7 +21,6 @@ from ....data.classes.class_matching import (
     match_class_names,
     match_class_synonyms,
 )
-from ....data.classes.labels import group_similar_names
 from ....data.description import join_examples
 from ....data.shards import Shards
 from ....errors import UsageError
@@ -158,12 +157,12 @@ def _match_names_or_numbers(data: Shards, model: Model, *, explains_classes: boo
     # A number counts as a name only if the model calls its classes by the same numbers.
     own, known = set(named_classes.values()), set(model_names)
     if names_are_numbers and not (own <= known or (known and known <= own)):
-        return _match_by_number(dataset_names, named_classes, model_names, n_model_classes)
+        return _match_by_number(dataset_names, named_classes, model)
 
     model_has_names = not all(name.isdecimal() for name in model_names)
     if not (names_are_numbers or assumes_imagenet or model_has_names):
         if not _has_background_output(dataset_names, n_model_classes):
-            return _match_by_position(dataset_names, n_model_classes)
+            return ClassMatch(names=dataset_names, basis="order")
         return replace(_match_shifted(1, data, model), basis="name")
 
     if assumes_imagenet:
@@ -195,15 +194,9 @@ def describe_surplus_classes(data: Shards, model: Model) -> str:
     own_names = [name for name in data.list_unmatched_names() if name.strip()]
     names = own_names or [name for name in read_dataset_names(data) if name.strip()]
     names = names or _sample_label_numbers(data)
-    n_misspelt = sum(len(group) - 1 for group in group_similar_names(names))
     has_names = not all(map(str.isdecimal, model.class_names)) or model.has_imagenet_classes
     is_matched_by_name = has_names and not own_names and not all(map(str.isdecimal, names))
-    # The check against the labels has a better message for two spellings of one class.
-    if (
-        len(names) - n_misspelt <= model.n_classes
-        or is_matched_by_name
-        or data.class_outputs is not None
-    ):
+    if len(names) <= model.n_classes or is_matched_by_name or data.class_outputs is not None:
         return ""
     layer = model.last_layer
     outputs = (
@@ -284,17 +277,22 @@ def read_dataset_names(data: Shards) -> Sequence[str]:
 def _match_as_listed(
     outputs: Sequence[int], dataset_names: Sequence[str], model: Model, has_own_names: bool
 ) -> ClassMatch:
-    """Give each class the output that `dataset.class_outputs` lists, and name it accordingly."""
+    """Give each class the output that `dataset.class_outputs` lists, and name it accordingly.
+
+    An empty list means that no label is a class of the model.
+    """
     if not all(type(output) is int and -1 <= output < model.n_classes for output in outputs):
         raise UsageError(
             f"dataset.class_outputs: The model's outputs are numbered from 0 to "
             f"{model.n_classes - 1}. Give one of them for each class, or -1 if the model lacks it."
         )
     indices = {label: (output,) if output >= 0 else () for label, output in enumerate(outputs)}
+    if not outputs and model.has_imagenet_classes:
+        return ClassMatch(indices, basis="dataset.class_outputs")
     if not has_own_names and len(outputs) < len(dataset_names) == model.n_classes:
         # The labels are bare numbers, and `dataset.class_names` names the outputs.
         return ClassMatch(indices, dataset_names, basis="dataset.class_outputs")
-    if dataset_names and len(outputs) != len(dataset_names):
+    if dataset_names and outputs and len(outputs) != len(dataset_names):
         raise UsageError(
             f"dataset.class_outputs has {len(outputs)} entries, but there are {len(dataset_names)} "
             "classes. Give the model's output for each label in turn, or -1 for a label without an "
@@ -341,38 +339,23 @@ def _match_shifted(shift: int, data: Shards, model: Model) -> ClassMatch:
 
 
 def _match_by_number(
-    dataset_names: Sequence[str],
-    named_classes: Mapping[int, str],
-    model_names: Sequence[str],
-    n_model_classes: int,
+    dataset_names: Sequence[str], named_classes: Mapping[int, str], model: Model
 ) -> ClassMatch:
-    """Read numeric class names as the model's indices, unless the dataset has all the classes.
+    """Read numeric class names as the model's indices, unless it may have been trained on them.
 
-    If the dataset has as many classes as the model, every class keeps its index. Otherwise a number
-    beyond the model's classes gets no match.
+    If the dataset has as many classes as the model, every class keeps its index, except for
+    ImageNet's numbers. Otherwise a number beyond the model's classes gets no match.
     """
-    if len(dataset_names) == n_model_classes:
+    model_names = list(model.class_names)
+    n_model_classes = len(model_names) or model.n_classes
+    are_outputs = model.has_imagenet_classes and "0" in dataset_names
+    if len(dataset_names) == n_model_classes and not are_outputs:
         return ClassMatch(names=model_names or dataset_names, basis="order")
     model_indices = {
         index: (int(name),) if int(name) < n_model_classes else ()
         for index, name in named_classes.items()
     }
     return _build_match(model_indices, dataset_names, model_names, n_model_classes)
-
-
-def _match_by_position(dataset_names: Sequence[str], n_model_classes: int) -> ClassMatch:
-    """Keep the labels for a model without class names, and warn if the class counts differ."""
-    if len(dataset_names) == n_model_classes:
-        return ClassMatch(names=dataset_names, basis="order")
-    warning = (
-        f"The dataset has {len(dataset_names):,} classes ({join_examples(dataset_names)}), but the "
-        f"model has {n_model_classes:,} classes without names, so labels are used as the model's "
-        "class indices. If they are not, set dataset.class_names=<file> to a file that lists the "
-        "model's classes, one name per line."
-    )
-    if n_model_classes == len(load_imagenet_spellings()):
-        warning += " If the model was trained on ImageNet, set dataset.class_names=imagenet."
-    return ClassMatch(names=dataset_names, warning=warning, basis="order")
 
 
 def _match_by_name(

@@ -27,6 +27,8 @@ LATER_DEFAULTS = (("output", "softmax"), ("code", None))
 """The defaults of settings that were added after a release. Older rows must stay valid."""
 SOFTMAX_LOADERS = ("TimmModel", "TorchvisionModel", "DualEncoder")
 """For these classes, `output=null` means `softmax`, which their older rows have stored."""
+OPEN_HEAD_SETTINGS = {"scale": 100.0, "pooled": False}
+"""The former defaults of a dual encoder. The weights' hash covers what its file records."""
 
 
 def build_shared_identity(
@@ -66,7 +68,7 @@ def select_model_identity(model_settings: Mapping[str, Any]) -> dict[str, Any]:
     if model_settings["_target_"].endswith(SOFTMAX_LOADERS) and not model_settings.get("output"):
         excluded += ("output",)
     return {
-        name: value
+        name: OPEN_HEAD_SETTINGS.get(name) if value is None else value
         for name, value in remove_palette(model_settings).items()
         if name not in excluded and (name, value) not in LATER_DEFAULTS
     }

@@ -142,7 +142,8 @@ def match_dataset(
     """
     if not settings.get("answer"):
         model = inherit_class_names(model, settings.get(INHERITED_NAMES_KEY))
-        data = fit_label_column(fit_class_level(data, model), model)
+        data = fit_class_level(data, model, needs_labels=settings.get("target") == "label")
+        data = fit_label_column(data, model)
         model = _prefer_given_class_names(data, model, settings["model"].get("weights"))
     classes = match_classes(data, model, explains_classes=not settings.get("answer"))
     if model.class_names and classes.model_indices is None:
@@ -162,7 +163,7 @@ def _prefer_given_class_names(data: Shards, model: Model, weights: str | None) -
     has_all_outputs = len(data.names() or ()) == len(model.class_names)
     if not (has_all_outputs and match_classes(data, model).has_no_common_class):
         return model
-    log_once(logging.WARNING, "dataset.class_names overrides the class names of the checkpoint.")
+    log_once(logging.INFO, "dataset.class_names overrides the class names of the checkpoint.")
     return replace(model, class_names=())
 
 

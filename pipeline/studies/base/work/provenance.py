@@ -10,7 +10,7 @@ from typing import Any
 
 from ....attribution.methods.base import get_explained_output
 from ....attribution.methods.feature_layer import list_read_layers
-from ....core.facts import Fact, encode_facts
+from ....core.facts import INPUT_CONFIRMED_KEY, Fact, confirm_input, encode_facts
 from ....data.classes.class_matching import load_imagenet_spellings
 from ....errors import UsageError
 from ..result import describe_results, group_by_scoring
@@ -33,6 +33,7 @@ def build_provenance(
     """
     versions = {"python": platform.python_version()}
     versions |= {package: version(package) for package in RECORDED_PACKAGES}
+    facts = {**work.model.facts, **(measured or {})}
     shared = {
         "schema_version": SCHEMA_VERSION,
         "class_names": describe_class_names(work),
@@ -40,7 +41,9 @@ def build_provenance(
         "weights_hash": work.model.weights_hash,
         "preprocessing": _to_json_types(work.model.preprocessing),
         "recorded_kwargs": _to_json_types(work.model.recorded_kwargs),
-        "model_facts": encode_facts({**work.model.facts, **(measured or {})}),
+        "model_facts": encode_facts(
+            confirm_input(facts) if settings.get(INPUT_CONFIRMED_KEY) else facts
+        ),
         "versions": versions,
         "working_directory": os.getcwd(),
     }

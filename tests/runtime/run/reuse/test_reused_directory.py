@@ -452,11 +452,11 @@ def test_report_covers_working_methods_when_one_fails(monkeypatch, capsys):
     assert counts == {"moxi_fast": (5, 0), "gradcam": (0, 5)}
 
 
-def test_broken_gradcam_is_skipped_unless_explicitly_requested(monkeypatch, capsys):
+def test_broken_gradcam_is_skipped_unless_explicitly_requested(monkeypatch, caplog):
     break_gradcam(monkeypatch, in_dry_run=True)
     data = Collection("list")
     compute(data, "methods=[gradcam,random_0]", report=True)
-    assert "gradcam is left out" in capsys.readouterr().out
+    assert "gradcam is left out" in caplog.text
     assert {row["method"] for row in read_summary("kept")} == {"random_0"}
     monkeypatch.setattr(
         "pixel_quorum.runtime.config.history.CURRENT_COMMAND", ["run", "methods=[gradcam]"]

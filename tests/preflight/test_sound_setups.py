@@ -1,0 +1,254 @@
+"""Sound set-ups run without a refusal or a warning, and mistaken guesses are not let through.
+
+The images are crops of three photographs. The fine-tuned network is a released MobileNet whose head
+was fitted to other crops of them.
+"""
+
+import re
+from contextlib import chdir
+from pathlib import Path
+
+import numpy as np
+import pytest
+import timm
+import torch
+from PIL import Image
+from skimage import data as photographs
+from torch import nn
+
+import pixel_quorum
+from pixel_quorum.core.storage import RunDir
+from pixel_quorum.curves.rows import CURVES
+from pixel_quorum.errors import UsageError
+from pixel_quorum.models.timm import TimmModel
+from tests.preflight.trained_models import read_fix
+from tests.support.commands import run_job_inline
+from tests.support.dataset_forms import FORMS, WORDNET_IDS, write_forms
+from tests.support.hub import skip_without_hub
+
+pytestmark = pytest.mark.usefixtures("one_thread")
+ARCHITECTURE = "mobilenetv3_small_100"
+CLASSES = {
+    "cat": (photographs.chelsea, 285),
+    "cup": (photographs.coffee, 967),
+    "tripod": (photographs.camera, 872),
+}
+N_PER_CLASS = 3
+FUNCTIONS = """
+import timm
+
+def network():
+    return timm.create_model("mobilenetv3_small_100", num_classes=3)
+
+def cam(model, images, targets):
+    from pytorch_grad_cam import GradCAMPlusPlus
+    from pytorch_grad_cam.utils.model_targets import ClassifierOutputTarget
+
+    with GradCAMPlusPlus(model, [model.blocks[-1]]) as explainer:
+        return explainer(images, [ClassifierOutputTarget(target) for target in targets])
+
+def saliency(model, images, targets):
+    from captum.attr import Saliency
+
+    return Saliency(model).attribute(images, target=targets)
+
+def layer_cam(model, images, targets):
+    from captum.attr import LayerGradCam
+
+    return LayerGradCam(model, model.blocks[-1]).attribute(images, targets, relu_attributions=True)
+
+def gradient(model, images, targets):
+    from zennit.attribution import Gradient
+
+    with Gradient(model) as explainer:
+        return explainer(images, lambda logits: (0 * logits).scatter(1, targets[:, None], 1))[1]
+"""
+RELEASED = f"model={ARCHITECTURE}"
+TUNED = (RELEASED, "model.weights=tuned.pth")
+RECORDED = (RELEASED, "model.weights=recorded.pth")
+OWN = ("model=module", "model.name=panel_code.network", "model.weights=tuned.pth")
+STATED = "model.preprocessing={input_size:[3,224,224],mean:[.485,.456,.406],std:[.229,.224,.225]}"
+LABEL = "target=label"
+SETUPS = {
+    **{
+        f"released, {form}": (*FORMS[form], RELEASED, LABEL)
+        for form in ("folder", "list with names", "pattern", "timm", "CLIP-benchmark", "hub")
+    },
+    "released, a subset that is numbered from 0": ("renumbered/*.tar", RELEASED),
+    "released, no labels": ("loose", RELEASED),
+    "released, folders of days": ("days", RELEASED),
+    "released, a single class folder": ("espresso", RELEASED, LABEL),
+    "released ResNet, default methods": ("photos", "model=resnet18", "methods=[gradcam,moxi_fast]"),
+    "released ViT": ("loose", "model=vit_tiny_patch16_224", "masking=token_drop"),
+    "released by transformers": ("photos", "model=microsoft/resnet-50", "dataset.limit=1"),
+    "released, grad-cam": ("photos", RELEASED, "methods=[panel_code.py:cam]", LABEL),
+    "released, Captum": ("loose", RELEASED, "methods=[panel_code.py:saliency]"),
+    "tuned, folder": ("named", *TUNED),
+    "tuned, folder, labels explained": ("named", *TUNED, LABEL),
+    "tuned, a class by its name": ("named", *TUNED, "target=cup"),
+    "tuned, one image of each class": ("few", *TUNED, LABEL),
+    "tuned, list of names with a further column": ("named.csv", *TUNED, LABEL),
+    "tuned, list of numbers": ("named.txt", *TUNED, LABEL),
+    "tuned, tars": ("data/named/*.tar", *TUNED, LABEL),
+    "tuned, no labels": ("loose", *TUNED),
+    "tuned, folders of days": ("days", *TUNED),
+    "tuned, folders of cameras": ("cameras", *TUNED),
+    "tuned, Captum": ("named", *TUNED, "methods=[panel_code.py:layer_cam]", LABEL),
+    "tuned, zennit": ("named.txt", *TUNED, "methods=[panel_code.py:gradient]"),
+    "recorded classes, a single class folder": ("single", *RECORDED, LABEL),
+    "recorded classes, a class called none": (
+        "none.csv",
+        RELEASED,
+        "model.weights=none.pth",
+        LABEL,
+    ),
+    "recorded classes, numbers": ("numbers", RELEASED, "model.weights=numbers.pth", LABEL),
+    "own network, folder": ("named", *OWN, STATED, LABEL),
+    "own network, no labels": ("loose", *OWN, STATED),
+    "own network, normalisation in its checkpoint": (
+        *("loose", *OWN[:2], "model.weights=wrapped.pth"),
+        "model.preprocessing.input_size=[3,224,224]",
+    ),
+}
+
+
+def crop(name: str, rng: np.random.Generator) -> Image.Image:
+    image = Image.fromarray(CLASSES[name][0]()).convert("RGB")
+    left, top, right, bottom = rng.uniform(0, 0.08, 4) * (2 * image.size)
+    return image.crop((left, top, image.width - right, image.height - bottom)).resize((300, 240))
+
+
+def save_images(rng: np.random.Generator) -> None:
+    lines = {"named.csv": ["path,label,camera"], "named.txt": [], "none.csv": ["path,label"]}
+    for label, (name, (_, output)) in enumerate(CLASSES.items()):
+        for number in range(N_PER_CLASS):
+            folders = [f"photos/{WORDNET_IDS[output]}", f"named/{name}", "loose"]
+            folders += [f"days/2024-05-0{(label + 2 * number) % 5 + 1}", f"cameras/camera{number}"]
+            folders += [f"numbers/{(2, 10, 1)[label]}", *[f"few/{name}"] * (number == 0)]
+            folders += ["single/cup", "espresso/espresso"] * (name == "cup")
+            image, file = crop(name, rng), f"{name}{number}.jpg"
+            for folder in folders:
+                Path(folder).mkdir(parents=True, exist_ok=True)
+                image.save(f"{folder}/{file}")
+            lines["named.csv"].append(f"named/{name}/{file},{name},left")
+            lines["named.txt"].append(f"named/{name}/{file} {label}")
+            lines["none.csv"].append(f"named/{name}/{file},{name.replace('cat', 'none')}")
+    for file, own in lines.items():
+        Path(file).write_text("\n".join(own))
+
+
+def fit_head(rng: np.random.Generator) -> nn.Module:
+    """Return the released network with a head that chooses the nearest mean of a class."""
+    with skip_without_hub():
+        network = TimmModel(name=ARCHITECTURE).load_network().eval().requires_grad_(False)
+    network.reset_classifier(0)
+    transform = timm.data.create_transform(**timm.data.resolve_model_data_config(network))
+    batches = (torch.stack([transform(crop(name, rng)) for _ in range(2)]) for name in CLASSES)
+    means_KD = torch.stack([network(x_BCHW).mean(0) for x_BCHW in batches])
+    network.reset_classifier(len(CLASSES))
+    network.classifier.weight.data = means_KD / 10
+    network.classifier.bias.data = -means_KD.square().sum(1) / 20
+    return network
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory):
+    with chdir(tmp_path_factory.mktemp("panel")):
+        rng = np.random.default_rng(0)
+        state = fit_head(rng).state_dict()
+        save_images(rng)
+        write_forms()
+        run_job_inline("pack", "images=named", "dataset.name=named", "source=image_folder")
+        torch.save(state, "tuned.pth")
+        classes = {"recorded": [*CLASSES], "none": ["none", "cup", "tripod"]}
+        for name, own in (classes | {"numbers": ["2", "10", "1"]}).items():
+            torch.save({"state_dict": state, "classes": own}, f"{name}.pth")
+        wrapped = {f"model.{name}": tensor for name, tensor in state.items()}
+        wrapped["normalize.mean"] = torch.tensor([0.48, 0.45, 0.4]).view(1, 3, 1, 1)
+        wrapped["normalize.std"] = torch.full((1, 3, 1, 1), 0.23)
+        torch.save(wrapped, "wrapped.pth")
+        Path("panel_code.py").write_text(FUNCTIONS)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.syspath_prepend(Path.cwd())
+            yield
+
+
+def run(out: Path, *words: str) -> list[dict]:
+    defaults = ("methods=[random_0]", "players.grid=2", "dataset.limit=2", "report=false")
+    keys = {word.partition("=")[0] for word in words}
+    added = (word for word in defaults if word.partition("=")[0] not in keys)
+    with skip_without_hub():
+        assert run_job_inline("run", *words, *added, f"out={out}") == 0
+    return RunDir(str(out), CURVES).read().to_pylist()
+
+
+@pytest.mark.usefixtures("project")
+@pytest.mark.parametrize("name", SETUPS)
+def test_a_sound_setup_runs_without_a_warning(name, tmp_path, capsys):
+    rows = run(tmp_path, *SETUPS[name])
+    assert not re.findall("^warning.*", capsys.readouterr().out, re.MULTILINE)
+    assert rows and {row["status"] for row in rows} == {"ok"}
+    if re.search("days|cameras|from 0", name):
+        assert {row["label"] for row in rows} == {None}
+    if LABEL in SETUPS[name]:
+        for row in rows:
+            subject = re.search("|".join(CLASSES), row["key"])[0]
+            is_released = name.startswith("released")
+            assert row["target"] == (
+                CLASSES[subject][1] if is_released else [*CLASSES].index(subject)
+            )
+
+
+@pytest.mark.usefixtures("project")
+@pytest.mark.parametrize(("data", "state"), [("named", "confirmed"), ("loose", "assumed")])
+def test_the_preprocessing_of_a_release_is_confirmed_or_stated_below_the_table(
+    data, state, tmp_path, capsys
+):
+    run(tmp_path, data, *TUNED, "report=true", "dataset.limit=1")
+    output = capsys.readouterr().out
+    facts = {x["fact"]: x for x in pixel_quorum.load_comparison(tmp_path).facts.to_pylist()}
+    assert facts["resize"]["source"] == facts["mean"]["source"] == state
+    assert ("ASSUMED" in output.rpartition("Random")[2]) == (state == "assumed")
+    assert "warning" not in output
+
+
+@pytest.mark.usefixtures("project")
+@pytest.mark.parametrize("data", ["loose", "few"])
+def test_an_own_network_is_not_given_the_preprocessing_of_imagenet(data, tmp_path):
+    with pytest.raises(UsageError, match=r"set model\.preprocessing\.input_size, .*mean and .*std"):
+        run(tmp_path, data, *OWN)
+
+
+@pytest.mark.usefixtures("project")
+def test_a_normalisation_in_the_checkpoint_is_applied(tmp_path):
+    run(tmp_path, *SETUPS["own network, normalisation in its checkpoint"])
+    (stored,) = RunDir(str(tmp_path), CURVES).read_stored_settings()
+    assert stored.preprocessing["mean"] == [0.48, 0.45, 0.4]
+    assert stored.preprocessing["std"] == [0.23] * 3
+
+
+def test_the_size_of_the_training_is_found(tmp_path, monkeypatch):
+    """The network tells fine horizontal stripes from vertical ones, which enlarging smooths."""
+    monkeypatch.chdir(tmp_path)
+    stripes_HW = np.tile(np.uint8([0, 255]), (32, 16))
+    for name, pixels_HW in {"columns": stripes_HW, "rows": stripes_HW.T}.items():
+        Path("stripes", name).mkdir(parents=True)
+        for number in range(4):
+            Image.fromarray(pixels_HW // (number + 4) * 4).save(f"stripes/{name}/{number}.png")
+    command = ("stripes", "model=module", f"model.name={__name__}.build_stripe_detector")
+    command += ("plugins=[tests]", "model.preprocessing={mean:[0,0,0],std:[1,1,1]}")
+    with pytest.raises(UsageError, match="32 x 32 pixels") as stop:
+        run(tmp_path / "run", *command)
+    rows = run(tmp_path / "run", *command, *read_fix(str(stop.value)), "dataset.limit=8")
+    assert all(row["label"] == row["prediction"] for row in rows)
+
+
+def build_stripe_detector() -> nn.Module:
+    edges = nn.Conv2d(3, 2, 2)
+    edges.weight.data = torch.tensor([[[1.0, -1], [1, -1]], [[1, 1], [-1, -1]]])[:, None].repeat(
+        1, 3, 1, 1
+    )
+    edges.bias.data.fill_(-2.5)
+    head = nn.Linear(2, 2)
+    head.weight.data, head.bias.data = 10 * torch.eye(2), torch.tensor([0.1, 0])
+    return nn.Sequential(edges, nn.ReLU(), nn.AdaptiveAvgPool2d(1), nn.Flatten(), head)
