@@ -11,6 +11,7 @@ from ..analysis.report.content import MeanCurve
 from ..analysis.report.method_styles import STYLES_FILE_STEM
 from ..analysis.statistics import LABEL_COLUMNS, build_typed_table
 from ..attribution.metrics.direction import (
+    MORE_IS_BETTER,
     get_declared_directions,
     get_direction_sign,
     get_measure_name,
@@ -204,7 +205,7 @@ def _build_cell_score(
         name=f"{group.objective} {measure_name}",
         value=summary["value"],
         n=summary["n"],
-        more_is_better=group.get_sign() > 0,
+        more_is_better=MORE_IS_BETTER[group.get_sign()],
         setup=group.labels,
         beats=frozenset(
             x.fingerprint for x in methods if tested.ranking.beats(methods[group], methods[x])

@@ -31,7 +31,7 @@ class CellScore:
     name: str
     value: float
     n: int
-    more_is_better: bool
+    more_is_better: bool | None
     setup: tuple[Any, ...] = ()
     shared_name: str = ""
     beats: frozenset[str] = frozenset()
