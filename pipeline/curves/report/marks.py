@@ -64,7 +64,9 @@ def build_marked_table(
     `legend` has the sentences before and after those on the marks, and `fields` those of `Table`.
     """
     values = {(i, j): x for i, row in enumerate(rows) for j, x in enumerate(row)}
-    marks = {place: x.mark for place, x in values.items() if isinstance(x, MarkedValue)}
+    marks: dict[tuple[int, int], Mark | None] = {
+        place: x.mark for place, x in values.items() if isinstance(x, MarkedValue)
+    }
 
     def lay_out(*, is_text: bool) -> Table:
         separator = "\n" if is_narrow and not is_text else " "

@@ -479,7 +479,9 @@ class RunSession(ExitStack):
         study.requests_by_out.setdefault(run.directory.out, []).append(request)
         if request.statement:
             self._locked.announce_images(run.options, data, is_preview=study.chooses_slices)
-            self._display.announce_statement(request.statement, is_preview=study.chooses_slices)
+            self._display.announce_statement(
+                request.statement, is_preview=study.chooses_slices, is_cell=bool(run.cell_name)
+            )
         else:
             self._locked.announce_dataset(run.options, data, is_helper=not study.record_scope)
         if run.early_stopping and len(request.scope.entries) > 1:
@@ -493,7 +495,9 @@ class RunSession(ExitStack):
         from .workers.workload import describe_workload
 
         options, settings = run.options, run.request.settings
-        if not run.study.announces_work:
+        # The progress display counts the images of a sweep's cells, unless some rows are stored.
+        is_new_cell = run.cell_name and worklist.n_missing_rows == worklist.n_requested_rows
+        if not (run.study.announces_work or is_new_cell):
             self._display.announce_rows(
                 describe_missing_rows(options.out, worklist, self._display.unit)
             )

@@ -72,13 +72,22 @@ class SessionDisplay:
             print(message, flush=True)
         self._has_announced_step |= bool(self._stage)
 
-    def announce_statement(self, statement: str, *, is_preview: bool) -> None:
-        """Print what a run assumes. A later run repeats only the headline and the changed lines."""
+    def announce_statement(self, statement: str, *, is_preview: bool, is_cell: bool) -> None:
+        """Print what a run assumes. A later run repeats only the headline and the changed lines.
+
+        A later cell of a sweep differs by values that the user has given, so it prints only what
+        it newly assumes.
+        """
         if statement in self._statements or (is_preview and self._statements):
             return
         headline, *lines = statement.splitlines()
         known = self._statements[-1].splitlines() if self._statements else []
-        print_facts("\n".join([headline, *(line for line in lines if line not in known)]))
+        shown = [line for line in lines if line not in known]
+        if is_later_cell := is_cell and bool(known):
+            earlier_lines = "\n".join(self._statements).splitlines()
+            shown = [line for line in shown if ASSUMED in line and line not in earlier_lines]
+        if shown or not is_later_cell or (ASSUMED in headline and headline not in known):
+            print_facts("\n".join([headline, *shown]))
         self._statements.append(statement)
         for line in (headline, *lines):
             if ASSUMED in line:
