@@ -36,6 +36,6 @@ lock:
   wait_s: 600  # The seconds to wait for another command that writes to out. 0 fails at once.
 report: true  # With false, the command only stores the rows. `pixel-quorum aggregate` writes the table and the report later.
 display_names: {}  # The names of methods in the report, figures and tables for papers, as in display_names.moxi_fast=Ours. The run directory remembers them.
-published: {}  # Published results to show beside ours, as <method>: {insertion, deletion, highest: [4 numbers], source}
-table: null  # The layout of a paper's table, as {title, rows: [{method, name}], columns: [{head, objective, read}], source}
+published: {}  # Published results to show beside those of the first metric, as <method>: {insertion, deletion, highest: [4 numbers], source}
+table: null  # The layout of a paper's table of the first metric, as {title, rows: [{method, name}], columns: [{head, objective, read}], source}
 plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].

@@ -230,12 +230,8 @@ def _define_other_weights() -> PaperTable:
 
 def _define_table2_lines(baseline: Baseline, method: str, label: str, part: str) -> list[Line]:
     """Return the highest confidences under black and the AUC under the mean colour, unclaimed."""
-    under_black = _define_run(2, baseline, [method])
-    # This run shares the directory, so it only scores the stored orders again.
-    metric = ("metrics=[smdl_iclr]", "metrics.smdl_iclr.insertion_steps=25")
-    under_mean = _define_run(2, baseline, [method], *metric)
-    scorings = [(measure, under_black, "black") for measure in HIGHEST_CONFIDENCES]
-    scorings.append((INSERTION_AUC, under_mean, "zero"))
+    run = _define_run(2, baseline, [method])
+    scorings = [*((measure, "black") for measure in HIGHEST_CONFIDENCES), (INSERTION_AUC, "zero")]
     return [
         Line(
             label,
@@ -244,7 +240,7 @@ def _define_table2_lines(baseline: Baseline, method: str, label: str, part: str)
             Source(run, baseline.method, {"curve_masking": fill}),
             part=part,
         )
-        for measure, run, fill in scorings
+        for measure, fill in scorings
     ]
 
 

@@ -19,7 +19,7 @@ defaults:
   - override /masking: zero
   - override /methods: [moxi_insertion, moxi_deletion, smdl, gradcam, random_0]
 
-metrics: [regions]
+metrics: [regions, imputed]
 target: label
 dataset:
   per_class: 1

@@ -9,7 +9,7 @@ defaults:
   - override /methods: [moxi_insertion, moxi_deletion, moxi_minus, shapley_moxi, gradcam_moxi, gradcam, rollout_moxi, random_0]
 
 out: runs/moxi_fig3_deit_tiny
-metrics: [regions]
+metrics: [regions, imputed]
 target: label
 dataset:
   keys: data/imagenet/correct-deit_tiny.txt  # `pixel-quorum select` writes this file.

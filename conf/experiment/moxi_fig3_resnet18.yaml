@@ -9,7 +9,7 @@ defaults:
   - override /methods: [moxi_insertion, moxi_deletion, moxi_minus, shapley_moxi, gradcam, random_0]
 
 out: runs/moxi_fig3_resnet18
-metrics: [moxi]
+metrics: [moxi, imputed]
 target: label
 dataset:
   keys: data/imagenet/correct-resnet18.txt  # `pixel-quorum select` writes this file.

@@ -12,7 +12,7 @@ defaults:
   - override /methods: [moxi_insertion, moxi_deletion, moxi_minus, shapley_moxi, gradcam_moxi, gradcam, rollout_moxi, random_0]
 
 out: runs/moxi_fig3_vit_tiny
-metrics: [moxi]
+metrics: [moxi, imputed]
 target: label
 dataset:
   keys: data/imagenet/correct-vit_tiny.txt  # `pixel-quorum select` writes this file.

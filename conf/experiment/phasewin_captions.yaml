@@ -11,7 +11,7 @@ defaults:
   - override /methods: [smdl_vps, smdl_phasewin]
 
 out: runs/phasewin_captions
-metrics: [regions]
+metrics: [regions, imputed]
 dataset:
   path: data/coco/val2017
   keys: data/coco/captions.txt  # Lists the image_path of each entry in the authors' Qwen2.5-VL-3B-coco-caption.json.

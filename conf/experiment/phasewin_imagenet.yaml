@@ -9,7 +9,7 @@ defaults:
   - override /methods: [smdl_vps, smdl_phasewin, smdl_fast]
 
 out: runs/phasewin_imagenet
-metrics: [regions]
+metrics: [regions, imputed]
 target: label
 dataset:
   keys: data/imagenet/resnet101_true.txt  # Copy it from datasets/imagenet/generated in the authors' repository.

@@ -11,7 +11,7 @@ defaults:
   - override /methods: [smdl]
 
 out: runs/smdl_clip
-metrics: [regions]
+metrics: [regions, imputed]
 target: label
 dataset:
   keys: data/imagenet/correct-clip.txt  # `pixel-quorum select` writes this file.

@@ -9,7 +9,7 @@ defaults:
   - override /methods: [smdl, gradcam, random_0]
 
 out: runs/smdl_division
-metrics: [regions]
+metrics: [regions, imputed]
 model:
   name: resnet101.a1_in1k
 dataset:

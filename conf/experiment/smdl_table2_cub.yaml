@@ -3,8 +3,8 @@
 # misclassifies. To restrict the table to these images, run
 #   pixel-quorum aggregate out=runs/smdl_table2_cub subset=wrong
 # The curves hide pixels in black, as the authors do for their highest confidences. They measure the
-# column Insertion under the mean colour, which metrics=[smdl_iclr] gives. The confidence term has
-# the weight 0, as smdl_table1.yaml explains.
+# column Insertion under the mean colour, which the main table shows as the metric smdl_iclr. The
+# confidence term has the weight 0, as smdl_table1.yaml explains.
 defaults:
   - override /dataset: webdataset
   - override /model: timm
@@ -28,6 +28,8 @@ model:
     interpolation: bilinear_no_antialias
 metrics:
   - smdl_mistakes:
+      insertion_steps: 25
+  - smdl_iclr:  # The search has not optimised these curves, which use the mean colour.
       insertion_steps: 25
 players:
   prior: ${methods.gradcam_pp}

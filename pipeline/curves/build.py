@@ -181,6 +181,8 @@ def _build_scoring(
     }
     if evaluation.curve_points and not whole_fingerprints:
         own_settings["curve_points"] = None  # It does not apply to this metric.
+    if metric_list.name != next(iter(evaluation.metrics)):
+        own_settings |= {"published": {}, "table": None}  # A paper's metric is the first.
     search_masking = None if work.source_run else work.masking
     return Scoring(
         model=work.model,

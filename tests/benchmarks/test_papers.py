@@ -179,7 +179,7 @@ def test_smdl_is_compared_with_the_baseline_that_formed_its_groups(name):
                 run_settings["players"]["prior"] == run_settings["methods"][line.reference.method]
             )
         fill = "Black" if line.measure in smdl.HIGHEST_CONFIDENCES else "Zero"
-        (metric,) = run_settings["metrics"].values()
+        metric = run_settings["metrics"]["smdl_mistakes" if fill == "Black" else "smdl_iclr"]
         assert metric["insertion_masking"]["_target_"].endswith(fill)
         assert metric["insertion_steps"] == 25
         assert run_settings["masking"]["_target_"].endswith(

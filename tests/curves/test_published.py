@@ -1,18 +1,26 @@
 """Published numbers are shown beside our results, and never affect a fingerprint."""
 
 import csv
+from itertools import permutations
+from pathlib import Path
 
 import numpy as np
+import pyarrow.parquet as pq
 import pytest
 from PIL import Image
 
 from pixel_quorum.analysis.statistics import save_summary
-from pixel_quorum.core.components import build_component
+from pixel_quorum.attribution.methods.base import list_searched_maskings
+from pixel_quorum.core.components import build_component, get_component_name
 from pixel_quorum.curves.analysis import paper_tables
 from pixel_quorum.curves.build import build
 from pixel_quorum.errors import UsageError
+from pixel_quorum.inference.game import OBJECTIVES
 from pixel_quorum.jobs import run as main_job
+from pixel_quorum.runtime.config import CONF_DIR
+from pixel_quorum.runtime.config.error_messages import read_experiment_jobs
 from pixel_quorum.studies.base import build_work, registry
+from tests.support import paper
 from tests.support.commands import run_job_inline
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
@@ -34,6 +42,12 @@ SMALL_CLIP = (
     "model.kwargs={depth: 1, embed_dim: 24, num_classes: 8}",
     "model.prototypes=prototypes.npy",
 )
+RUN_EXPERIMENTS = [
+    path.stem
+    for path in sorted((CONF_DIR / "experiment").glob("*.yaml"))
+    if read_experiment_jobs(path)[0] == "run"
+]
+"""The commands `fig5` and `setsum` take only one metric, and name no best method."""
 
 
 def build_settings(*overrides: str) -> dict:
@@ -122,6 +136,43 @@ def test_run_and_aggregate_print_the_same_result(tmp_path, demo_shards, capsys):
     result, source, _ = capsys.readouterr().out.partition("published: Table 9")
     assert "0.4321" in result and source
     assert result + source in printed_by_run
+
+
+@pytest.mark.thorough
+def test_only_the_first_metric_has_the_papers_table_and_numbers(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    paper.create_project(2)
+    settings = (
+        "methods=[random_0]",
+        "published={random_0: {insertion: 0.4321}}",
+        "table={title: Toy, rows: [{method: random_0, name: Random}], "
+        "columns: [{head: Insertion, objective: insertion, read: value}]}",
+    )
+    # The second command only reuses the rows.
+    for first, second in permutations(["regions", "imputed"]):
+        paper.run(f"metrics=[{first},{second}]", *settings)
+        scores = pq.read_table("run/scores.parquet").to_pylist()
+        own = [x for x in scores if (x["metric"], x["objective"]) == (first, "insertion")]
+        (row,) = csv.DictReader(Path("run/tables/toy.csv").read_text("utf-8").splitlines())
+        assert list(row) == ["method", "Insertion", "Insertion low", "Insertion high"]
+        assert float(row["Insertion"]) == pytest.approx(np.mean([x["value"] for x in own]))
+        summary = pq.read_table("run/summary.parquet").to_pylist()
+        (published,) = (x for x in summary if x["published_auc_probability"] == 0.4321)
+        assert published["fingerprint"] == own[0]["fingerprint"]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("experiment", RUN_EXPERIMENTS)
+def test_each_experiment_has_a_metric_that_no_method_has_optimised(experiment):
+    settings = main_job.main.settings([f"experiment={experiment}"])
+    masking = build_component(settings["masking"])
+    methods = map(build_component, settings["methods"].values())
+    searched = {name for method in methods for name in list_searched_maskings(method, masking)}
+    maskings_by_metric = (
+        {get_component_name(metric.get_masking(objective) or masking) for objective in OBJECTIVES}
+        for metric in map(build_component, settings["metrics"].values())
+    )
+    assert any(map(searched.isdisjoint, maskings_by_metric))
 
 
 def test_outputs_omit_published_columns_without_published_numbers(tmp_path):

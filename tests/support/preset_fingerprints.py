@@ -53,7 +53,7 @@ def fingerprint_preset(preset: str) -> str:
 def fingerprint_experiment(settings: dict[str, Any]) -> str:
     """Fingerprint all components in an experiment's settings."""
     nodes = {role: settings.get(role) for role in ROLES}
-    for metric in settings.get("metrics", {}).values():  # Each experiment has at most one.
+    if metric := next(iter(settings.get("metrics", {}).values()), None):  # It is the paper's.
         maskings = [settings["masking"], *settings.get("curve_maskings", {}).values()]
         nodes |= {"judge": metric, "curve_masking": maskings[-1]}
     parts = {role: fingerprint_component(role, node) for role, node in nodes.items() if node}

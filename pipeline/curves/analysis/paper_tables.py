@@ -12,9 +12,9 @@ The setting `table` describes a table in the layout of a paper. It has a `title`
 - `columns` of {head, objective, read}. `read` is a column of the summary, or a mean curve at a
   fraction of the pixels, such as `top1@0.04`.
 
-Both settings are stored with the rows, but are not part of any fingerprint. Runs in one directory
-whose tables have the same title share one table, in which each dataset has its own columns, as
-does each model, target, metric and masking of the curves.
+Both settings are stored only with the rows of a run's first metric, and are not part of any
+fingerprint. Runs in one directory whose tables have the same title share one table, in which each
+dataset has its own columns, as does each model, target, metric and masking of the curves.
 """
 
 from collections.abc import Mapping, Sequence

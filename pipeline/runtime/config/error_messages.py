@@ -5,7 +5,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+import yaml
+
 from ...core.components import find_similar_names, find_unknown_argument, suggest_names
+from ...core.system.counts import join_words
 from ...core.system.error_messages import format_one_line
 from ...errors import UsageError
 from .yaml_files import CONF_DIR, LIST_GROUPS, read_text
@@ -14,6 +17,7 @@ _TYPE_DESCRIPTIONS = {"Integer": "a whole number", "Float": "a number", "Boolean
 _SHORTHAND_HINTS = {
     "model": " Give any model of timm, torchvision or the Hugging Face hub as model=<name>.",
     "dataset": " Give your own images as dataset=<folder>/.",
+    "cluster": " To name an attribute of dependent images, give cluster= to the command aggregate.",
 }
 
 
@@ -80,13 +84,40 @@ def explain_unknown_setting(key: str, settings: Mapping[str, Any], plus: str = "
             f"{prefix}{unknown_name} is not among {setting}=[{','.join(valid_names)}]. Add it to "
             "that list."
         )
+    is_similar = bool(find_similar_names(unknown_name, valid_names, min_similarity=0.8))
+    owners = _name_owners(prefix, unknown_name)
     same_ending = [name for name in _list_keys(settings) if name.endswith(f".{names[-1]}")]
     # `method` is a misspelling of `methods`, but `seed` is none of `sweep`.
-    if same_ending and not find_similar_names(unknown_name, valid_names, min_similarity=0.8):
-        alternatives = " or ".join(same_ending[:3])
-        return UsageError(f"{plus}{key}: There is no such setting. Use {alternatives}.")
-    suggestion = suggest_names(unknown_name, valid_names)
-    return UsageError(f"{plus}{prefix}{unknown_name}: There is no such setting. {suggestion}")
+    if same_ending and not is_similar:
+        shown_key, suggestion = key, f"Use {' or '.join(same_ending[:3])}."
+    else:
+        shown_key = f"{prefix}{unknown_name}"
+        suggestion = suggest_names(unknown_name, valid_names) if is_similar or not owners else ""
+    advice = " ".join(filter(None, [suggestion, owners]))
+    return UsageError(f"{plus}{shown_key}: There is no such setting. {advice}")
+
+
+def _name_owners(prefix: str, name: str) -> str:
+    """Return a sentence with the commands that have a setting, or "" if there are none."""
+    if prefix and (CONF_DIR / prefix.partition(".")[0]).is_dir():
+        return ""  # The settings of a component depend on its preset, and not on the command.
+    commands = [
+        path.stem
+        for path in sorted(CONF_DIR.glob("*.yaml"))
+        if path.stem != "study" and f"{prefix}{name}" in _list_declared_keys(path)
+    ]
+    if not commands:
+        return ""
+    noun = "commands" if commands[1:] else "command"
+    return f"The setting {prefix}{name} belongs to the {noun} {join_words(commands)}."
+
+
+def _list_declared_keys(path: Path) -> list[str]:
+    """Return the settings and groups of a command's file, without those that it inherits."""
+    settings = yaml.safe_load(read_text(path))
+    choices = (entry for entry in settings.pop("defaults") if isinstance(entry, dict))
+    groups = (group.rpartition("@")[2] for choice in choices for group in choice)
+    return [*groups, *_list_keys(settings)]
 
 
 def _explain_single_value(key: str, parent: str) -> UsageError:

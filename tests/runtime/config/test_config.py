@@ -123,6 +123,24 @@ def test_invalid_override_gives_one_line_error(override, message):
     assert "undesirable_tables" not in str(caught.value)
 
 
+@pytest.mark.parametrize(
+    ("command", "override", "advice"),
+    [
+        (run, "subset=wrong", "subset belongs to the commands aggregate and figures."),
+        (run, "against=gradcam", "against belongs to the commands aggregate and compare."),
+        (run, "grid=3", "Use players.grid. The setting grid belongs to the command aggregate."),
+        (run, "cluster=label", "give cluster= to the command aggregate."),
+        (audit, "by=confidence", "by belongs to the command aggregate."),
+        (aggregate, "masks.folder=masks", "masks belongs to the commands findings, reevaluate and"),
+        (aggregate, "sweep=optuna", "sweep belongs to the commands run and undesirable."),
+    ],
+)
+def test_setting_of_another_command_is_refused_with_that_command(command, override, advice):
+    with pytest.raises(UsageError) as caught:
+        command.main.settings(["out=x", override])
+    assert advice in str(caught.value)
+
+
 def test_aggregate_says_that_it_has_no_workers():
     with pytest.raises(UsageError, match=r"cluster\.actors: This command starts no workers"):
         aggregate.main.settings(["out=x", "cluster.actors=0"])
