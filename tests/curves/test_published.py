@@ -175,6 +175,15 @@ def test_each_experiment_has_a_metric_that_no_method_has_optimised(experiment):
     assert any(map(searched.isdisjoint, maskings_by_metric))
 
 
+def test_a_search_on_its_own_groups_has_optimised_the_curves_of_its_masking():
+    settings = main_job.main.settings(["experiment=smdl_table2_cub"])
+    searched = {
+        name: list_searched_maskings(build_component(settings["methods"][name]), "blur")
+        for name in ("scorecam_ours", "hsic_grid8")
+    }
+    assert searched == {"scorecam_ours": ["black"], "hsic_grid8": []}
+
+
 def test_outputs_omit_published_columns_without_published_numbers(tmp_path):
     out = write_parts(tmp_path, ([make_curve_row("a", "f")], make_provenance("f"))).out
     (study,) = registry.summarize_run(SETTINGS | {"out": out})

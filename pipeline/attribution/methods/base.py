@@ -103,6 +103,7 @@ class Method(Protocol):
       these columns follows its gains.
     - `uses_run_masking`: False if it never hides players with the run's masking, as a `HeatMap`.
     - `other_maskings`: the further maskings, or their names, that it uses as a fill or a baseline.
+    - `searched_maskings`: the names of the maskings under which a search inside it runs.
       A comparison under several maskings does not count them as unseen.
     """
 
@@ -165,6 +166,7 @@ class MethodTraits(Traits):
     may_lack_heatmap = Trait(False)
     uses_run_masking = Trait[bool | None](None)
     other_maskings = Trait[Sequence[Any]](())
+    searched_maskings = Trait[Sequence[str]](())
 
 
 def get_explained_output(method: Any, model: Model | None = None) -> str:
@@ -209,9 +211,10 @@ def list_used_maskings(method: Any, run_masking: Any) -> list[Any]:
 
 
 def list_searched_maskings(method: Any, run_masking: Any) -> list[str]:
-    """Name the maskings whose curves a method optimises. Only a search has any."""
-    used = list_used_maskings(method, run_masking) if MethodTraits(method).searches else []
-    return list(map(get_component_name, used))
+    """Name the maskings whose curves a method optimises, by its own search or an inner one."""
+    traits = MethodTraits(method)
+    used = list_used_maskings(method, run_masking) if traits.searches else []
+    return [*map(get_component_name, used), *traits.searched_maskings]
 
 
 def uses_masking(method: Any) -> bool:

@@ -22,6 +22,7 @@ from .base import (
     MethodCoroutine,
     MethodTraits,
     get_explained_output,
+    list_searched_maskings,
     list_used_maskings,
 )
 from .heatmaps import rank_players_by_heatmap
@@ -101,6 +102,11 @@ class OwnPlayers(Component):
             *list_used_maskings(self.method, self.masking),
             *MethodTraits(prior).other_maskings,
         )
+
+    @property
+    def searched_maskings(self) -> list[str]:
+        """The maskings whose curves the wrapped method optimises."""
+        return list_searched_maskings(self.method, self.masking)
 
     def most_forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes of the method and of its players' prior.
