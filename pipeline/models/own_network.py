@@ -48,9 +48,9 @@ class OwnNetwork:
     cam_layer: str | None = None
     # Keyword arguments for the class or function, such as {classes: 7}.
     kwargs: dict[str, Any] = field(default_factory=dict)
-    # Overrides of input_size, mean, std, crop_pct, crop_mode or interpolation. The default is
-    # ImageNet's centre crop of 224 x 224 pixels, with its mean and std. At any other input_size,
-    # the whole image is resized.
+    # Overrides of input_size, mean, std, crop_pct, crop_mode or interpolation. A run asks for
+    # the size, mean and std unless the checkpoint or the labels decide them. The default crop is
+    # ImageNet's at 224 x 224 pixels. At any other input_size, the whole image is resized.
     preprocessing: dict[str, Any] = field(default_factory=dict)
     # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
     # (one number). null infers it from the outputs.

@@ -160,6 +160,8 @@ def project(tmp_path_factory):
         write_forms()
         run_job_inline("pack", "images=named", "dataset.name=named", "source=image_folder")
         torch.save(state, "tuned.pth")
+        head = {name: x.flip(0) for name, x in state.items() if name.startswith("classifier")}
+        torch.save(state | head, "reversed.pth")
         classes = {"recorded": [*CLASSES], "none": ["none", "cup", "tripod"]}
         for name, own in (classes | {"numbers": ["2", "10", "1"]}).items():
             torch.save({"state_dict": state, "classes": own}, f"{name}.pth")
@@ -210,6 +212,25 @@ def test_the_preprocessing_of_a_release_is_confirmed_or_stated_below_the_table(
     assert facts["resize"]["source"] == facts["mean"]["source"] == state
     assert ("ASSUMED" in output.rpartition("Random")[2]) == (state == "assumed")
     assert "warning" not in output
+
+
+@pytest.mark.usefixtures("project")
+def test_later_commands_accept_a_run_whose_labels_are_not_used(tmp_path, capsys):
+    command, out = ("days", *TUNED, "dataset.limit=3"), tmp_path / "run"
+    rows = run(out, *command)
+    assert run(out, *command) == rows and "nothing to compute" in capsys.readouterr().out
+    assert run_job_inline("verify", f"out={out}") == 0
+    assert run_job_inline("aggregate", f"out={out}", "gallery=1") == 0
+    check = (f"baseline={out}", f"out={tmp_path}/night", "model.weights=tuned.pth", "gallery=0")
+    run_job_inline("reevaluate", *check)
+    assert set(RunDir(f"{tmp_path}/night", CURVES).read()["label"].to_pylist()) == {None}
+
+
+@pytest.mark.usefixtures("project")
+def test_each_cell_of_a_sweep_resolves_its_own_facts(tmp_path):
+    rows = run(tmp_path, "-m", "named", RELEASED, "model.weights=tuned.pth,reversed.pth")
+    assert len({(row["model"], row["label"] is None) for row in rows}) == 2
+    assert {row["label"] for row in rows if row["label"] != row["prediction"]} == {None}
 
 
 @pytest.mark.usefixtures("project")
