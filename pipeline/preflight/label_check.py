@@ -164,7 +164,12 @@ def _measure(
         if keeps_labels:
             return replace(result, question=f"{misfit} {question}".rstrip())
         return replace(result, misfit=misfit, question=question)
-    if better and (better.is_conclusive or better.replaces_guess):
+    # Rows that explain the wrong class are worthless, so less evidence suffices for them.
+    is_certain = better and better.is_flawless and better.is_significant
+    explains_labels = settings.get("target") == "label"
+    if better and (
+        better.is_conclusive or better.replaces_guess or (is_certain and explains_labels)
+    ):
         return replace(result, question=f"{better.describe()} {better.fix}")
     if not is_untrained and (question := guesses.doubt_input(sample, open_keys)):
         return replace(result, question=question)

@@ -266,6 +266,14 @@ def test_two_exchanged_classes_among_twenty_are_found():
     assert read_outputs(check(build_model(COLOURS[order]), data)) == order
 
 
+def test_a_few_labels_overrule_wrong_names_if_they_are_explained():
+    model, data = build_model(COLOURS[[1, 0]], class_names=NAMES[:2]), save_photos(NAMES[:2], 4)
+    result = label_check.check_labels(
+        SETTINGS | {"target": "label"}, model, data, needs_labels=True
+    )
+    assert read_outputs(result) == [1, 0]
+
+
 def test_wrong_names_in_the_model_are_overruled():
     model, data = build_model(COLOURS[[2, 0, 3, 1]], class_names=NAMES), save_photos()
     fixed = replace(data, class_outputs=read_outputs(check(model, data)))
