@@ -12,6 +12,7 @@ import torch
 from pixel_quorum.audits.findings.search import steps
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.curves.rows import CURVES
+from pixel_quorum.errors import UsageError
 from pixel_quorum.reevaluation import report
 from tests.runtime.tracking.test_staged_files import server, upload  # noqa: F401
 from tests.support import pets
@@ -127,3 +128,34 @@ def test_the_nights_form_one_history_before_and_after_an_upload(capsys, server):
         assert len({x["weights"] for x in history}) == 3
         assert all("insertion/gradcam/auc_probability" in x for x in history)
         assert not re.search(r"\.pth|\b(cat|dog)\b", json.dumps(history))  # Tracking is private.
+
+
+@pytest.mark.parametrize(
+    ("declaration", "word"), [("", "inconclusive"), ("score.more_is_better = True", "regression")]
+)
+def test_only_a_metric_with_a_direction_can_show_a_regression(capsys, declaration, word):
+    """The metric is 1 on the baseline's dogs on grass, and falls to 0 for the repaired model."""
+    body = "return (model(images).argmax(1) != labels).float()"
+    Path("mine.py").write_text(f"def score(model, images, labels):\n    {body}\n{declaration}\n")
+    pets.save_pets(Path("pets"), [CAT] * 2 + [DOG | {"grass": True}] * 18)
+    chosen = ("methods=[saliency]", "metrics=[mine.py:score]", "label_check=skip")
+    assert run_job_inline("run", *BASELINE, *chosen, "report=false") == 0
+    settings = ("plugins=[tests,torch]", "label_check=skip", "tracking=disabled")
+    for tolerance in ("auto", 0.1):
+        lines = check(capsys, "repaired", *settings, f"tolerance.auc={tolerance}")
+        quantity = json.loads(Path("night/verdict.json").read_text())["quantities"][0]
+        assert (quantity["word"], quantity["mean"]) == (word, pytest.approx(18 / 20))
+        assert ("more_is_better" in " ".join(lines)) == (not declaration)
+    gate = (
+        "compare",
+        "out=night",
+        "against=run",
+        "across=[model]",
+        "gallery=0",
+        "fail_if.loss=0.1",
+    )
+    if declaration:
+        assert run_job_inline(*gate) == 3
+        return
+    with pytest.raises(UsageError, match=r"fail_if.loss: The metric score does not say"):
+        run_job_inline(*gate)

@@ -81,17 +81,15 @@ class Candidates:
 
 
 def _find_signs(settings: Mapping[str, Any], objectives: Collection[str]) -> dict[str, int]:
-    """Return the direction of each objective's AUC, or raise `UsageError` if there is none."""
+    """Return the direction of each objective's AUC, or raise `UsageError` without curves."""
     ((name, metric),) = Evaluation.read(settings).build_metrics().items()
-    measure, directions = get_measure_name(metric), get_declared_directions(metric)
-    signs = {x: get_direction_sign(measure, x, directions, "auc_probability") for x in objectives}
-    if not (MetricTraits(metric).has_curve and all(signs.values())):
+    if not MetricTraits(metric).has_curve:
         raise UsageError(
-            f"metrics=[{name}]: A recommendation compares the areas under curves, for which the "
-            "metric must say whether more is better. Use metrics=[regions], or compare the methods "
-            "with `pixel-quorum run`."
+            f"metrics=[{name}]: A recommendation compares the areas under curves. Use "
+            "metrics=[regions], or compare the methods with `pixel-quorum run`."
         )
-    return signs
+    measure, directions = get_measure_name(metric), get_declared_directions(metric)
+    return {x: get_direction_sign(measure, x, directions, "auc_probability") for x in objectives}
 
 
 def _has_optimised(work: Any, name: str, signs: Mapping[str, int]) -> bool:

@@ -55,7 +55,7 @@ def test_the_terminal_and_the_files_show_their_own_blocks():
 
 def test_the_page_shows_all_four_kinds():
     html = render_document(build_document())
-    for part in ("A &lt;b&gt;plain", "<h3>Results</h3>", "<b>0.250</b>", "The legend.", "<svg"):
+    for part in ("A &lt;b&gt;plain", "<h2>Results</h2>", "<b>0.250</b>", "The legend.", "<svg"):
         assert part in html
     assert 'data-table="results"' in html and '<img src="data:image/webp' in html
     assert "Nothing" not in html

@@ -43,7 +43,7 @@ def save_predictions(name, grass):
     with torch.no_grad():
         logits_NK = pets.network(grass)(torch.tensor(pixels).permute(0, 3, 1, 2) / 127.5 - 1)
     frame[["logit_0", "logit_1"]] = logits_NK.numpy()
-    frame["prediction"] = logits_NK.argmax(1)
+    frame["prediction"] = logits_NK.argmax(1).numpy()
     frame.to_csv(name)
 
 

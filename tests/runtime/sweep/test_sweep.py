@@ -539,6 +539,13 @@ def test_search_direction_follows_the_metric(overrides, options, direction):
     )
 
 
+def test_a_search_needs_the_direction_of_a_metric_that_declares_none(tmp_path):
+    (tmp_path / "mine.py").write_text("def score(heatmaps):\n    return heatmaps.mean((1, 2))\n")
+    settings = main_job.main.settings([*DATASET_OVERRIDES, f"metrics=[{tmp_path}/mine.py:score]"])
+    with pytest.raises(UsageError, match=r"sweep\.direction=null: The metric score does not say"):
+        Adaptive(measure="value").resolve_direction(load_study("curves"), settings)
+
+
 def test_a_search_over_both_objectives_needs_a_direction():
     settings = main_job.main.settings(DATASET_OVERRIDES)
     with pytest.raises(UsageError, match="A higher auc_probability is better for insertion"):
