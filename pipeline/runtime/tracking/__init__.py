@@ -5,8 +5,8 @@ online mode it continues the evaluation's W&B run, and in offline mode it create
 Results are written to disk before they are logged, and a tracking error never fails a command.
 
 - `evaluation_run` and `summaries` decide what is logged, and under which run ID.
-- `tracker` opens `wandb_run` or `tensorboard_run`, which implement the `interface`.
-- `guarded` keeps names and links away from either, and `results` arranges a document for them.
+- `tracker` opens `wandb_run` or `tensorboard_run`, which have the same methods.
+- `guarded` is what commands log to, and `results` arranges a document for it.
 - `sync` uploads offline runs later.
 """
 

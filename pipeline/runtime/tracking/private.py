@@ -61,5 +61,5 @@ def select_anonymous_values(values: Mapping[str, Any]) -> dict[str, Any]:
         for name, value in values.items()
         if isinstance(value, Real)
         or (isinstance(value, str) and value in OWN_WORDS)
-        or (name in MODEL_KEYS and MODEL_NAMES.fullmatch(value or ""))
+        or (name in MODEL_KEYS and MODEL_NAMES.fullmatch(value))
     }

@@ -9,9 +9,8 @@ import numpy as np
 from torch.utils import tensorboard
 
 from ...analysis.report.document import Chart
+from ...analysis.report.tables import Table
 from ...core.storage import Storage
-from ...core.system.markdown_text import escape_markdown
-from .interface import drop_empty_values
 from .metadata import flatten_settings, format_value
 from .options import TrackingOptions
 from .results import Rows, TrackedResults
@@ -20,7 +19,7 @@ PROGRESS_FIELDS = ("done", "in_flight", "share", "forwards_per_s", "failed_rows"
 
 
 class TensorBoardRun:
-    """A `Tracker` that writes TensorBoard events. It replaces an earlier run with the same ID.
+    """An open run of TensorBoard, which replaces an earlier run with the same ID.
 
     The run directory must be local.
     """
@@ -40,7 +39,7 @@ class TensorBoardRun:
 
     def numbers(self, values: Mapping[str, Any], step: int = 0) -> None:
         """Log final values: numbers as scalars, and everything else as text."""
-        for name, value in drop_empty_values(values).items():
+        for name, value in values.items():
             if isinstance(value, int | float):
                 self._writer.add_scalar(name, value, step)
             else:
@@ -99,8 +98,4 @@ class TensorBoardRun:
 
 def _format_markdown(headers: Sequence[str], rows: Sequence[Sequence[Any]]) -> str:
     """Return a Markdown table of arbitrary values."""
-    lines = []
-    for row in [headers, ["---"] * len(headers), *rows]:
-        cells = [escape_markdown(format_value(value)) for value in row]
-        lines.append(f"| {' | '.join(cells)} |")
-    return "\n".join(lines)
+    return Table(headers, [list(map(format_value, row)) for row in rows]).to_markdown()

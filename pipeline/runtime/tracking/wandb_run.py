@@ -22,7 +22,6 @@ from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.share_links import hide_links
 from ...errors import RunError
 from . import charts, records
-from .interface import drop_empty_values
 from .metadata import get_directory_name, resolve_location, sanitize_name
 from .options import TrackingOptions
 from .results import TrackedResults
@@ -41,7 +40,7 @@ PRIVATE_SETTINGS: dict[str, Any] = {"x_disable_meta": True, "disable_git": True,
 
 
 class WandbRun:
-    """A `Tracker` that logs to W&B.
+    """An open run of W&B.
 
     In online mode, an existing run with the same ID is resumed. If W&B cannot be reached, the run
     becomes an offline run.
@@ -102,11 +101,10 @@ class WandbRun:
 
     def numbers(self, values: Mapping[str, Any]) -> None:
         """Log final values by storing them in the run's summary."""
-        self.run.summary.update(drop_empty_values(values))
+        self.run.summary.update(dict(values))
 
     def log_history(self, steps: Sequence[Mapping[str, Any]]) -> None:
         """Log the steps that the run lacks. The summary keeps no value of an earlier step."""
-        steps = list(map(drop_empty_values, steps))
         for values in steps[min(self.run.step, len(steps) - 1) :]:
             self.run.log(dict(values))
         self.run.summary.update({key: steps[-1].get(key) for values in steps for key in values})
@@ -211,12 +209,11 @@ class WandbRun:
 
     def _log_final_values(self, results: TrackedResults) -> None:
         """Log a study's numbers and texts, telling W&B for each mean which direction is best."""
-        known = drop_empty_values(results.values)
-        values = {sanitize_name("key", name): value for name, value in known.items()}
+        values = {sanitize_name("key", name): value for name, value in results.values.items()}
         directions = {
             sanitize_name("key", name): direction
             for name, direction in results.directions.items()
-            if name in known
+            if name in results.values
         }
         for key, direction in directions.items():
             self._define_hidden_metric(key, summary=direction)
