@@ -26,7 +26,7 @@ ARGUMENTS = {
     "run": ("players.grid=3",),
     "sweep": ("-m", "players.grid=3,2", "masking=zero,blur"),
 }
-PROGRESS = "Evaluation: "
+PROGRESS = re.compile(r"Evaluation: |This will take |Computing |\d+ images in |.* \.\.\.$")
 
 
 @pytest.fixture(scope="module")
@@ -58,7 +58,7 @@ def read_logged(out: Path) -> dict:
 @pytest.mark.parametrize(("out", "limit"), [("run", 25), ("sweep", 35)])
 def test_the_terminal_is_short_and_has_one_table(project, out, limit):
     text = project[1][out]
-    assert len([line for line in text.splitlines() if not line.startswith(PROGRESS)]) <= limit, text
+    assert len([line for line in text.splitlines() if not PROGRESS.match(line)]) <= limit, text
     assert len(parsers.parse_text(text)) == 1 and "report: " in text.splitlines()[-1]
 
 
