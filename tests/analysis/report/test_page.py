@@ -14,6 +14,7 @@ from pixel_quorum.analysis.report.method_styles import CONTROL_NAMES, MethodStyl
 from pixel_quorum.core.storage import RunDir, Storage
 from pixel_quorum.errors import UsageError
 from pixel_quorum.studies.base import registry
+from tests.jobs.tables.parsers import parse_html
 from tests.support.files import encode, write_tar
 from tests.support.report_data import read_image_index, read_inline_images, read_json_element
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
@@ -224,17 +225,18 @@ def test_overview_states_how_many_patches_suffice_for_the_decision(tmp_path):
     run = write_parts(tmp_path / "run", *parts)
     section, (summary,) = build_section(run), registry.summarize_run(SETTINGS | {"out": run.out})
     assert summary.document.texts["answer"] == (
-        "1 of 4 patches is enough for the model's decision, with a probability of 0.11 (median of "
-        "3 images, in the order of moxi; 0.90 for the whole image); mean number of patches "
-        "needed: moxi 1.7, Random 3.7, short 4.0"
+        "1 of 4 patches is enough for the model's decision, with a probability of 0.11. These are "
+        'the medians of 3 images in the order of moxi, on the curve of "insertion AUC, patches". '
+        "The whole image gives a probability of 0.90."
     )
     assert "1 of 4 patches is enough for the model&#39;s decision, with a prob" in section.html
     assert "medians of 3 images" in section.html and (section.n_images, section.n_mistakes) == (
         4,
         1,
     )
-    bars = re.findall(r'data-method="(\w+)".*?">([\d.]+)</span><td>(\d+)', section.html)
-    assert bars == [("moxi", "1.7", "10"), ("random", "3.7", "10"), ("short", "4.0", "10")]
+    (steps,) = (x for x in parse_html(section.html) if "steps needed" in x.headings[1])
+    means = {name: float(re.sub("[^0-9.]", "", text)) for name, text in steps.rows}
+    assert means == {"moxi": 2.2, "Random": 3.8, "short": 4.0, "images": 4}
     style = {"name": "moxi", "colour": "#0072b2", "cell": "", "choice": "moxi"}
     assert section.methods["moxi"] == style
 
@@ -242,8 +244,11 @@ def test_overview_states_how_many_patches_suffice_for_the_decision(tmp_path):
 @pytest.mark.parametrize(
     ("flips", "phrases"),
     [
-        ((0, 0, 0, 2), ("2 of 4 patches are", "moxi 2.0", "For 3 images, a blank image already")),
-        ((0, 0, 0, 0), ("A blank image is enough for", "no patches explain it", "masking=black")),
+        (
+            (0, 0, 0, 2),
+            ("2 of 4 patches are", "medians of 1 image", "For 3 images, a blank image already"),
+        ),
+        ((0, 0, 0, 0), ("A blank image gives the", "for the 4 images", "masking=black")),
     ],
 )
 def test_images_whose_blank_gives_the_decision_are_counted_apart(tmp_path, flips, phrases):
@@ -253,7 +258,7 @@ def test_images_whose_blank_gives_the_decision_are_counted_apart(tmp_path, flips
     (summary,) = registry.summarize_run(SETTINGS | {"out": run.out})
     assert all(phrase in summary.document.texts["answer"] for phrase in phrases)
     html = build_section(run).html
-    assert "a blank image already gives" in html and "0 of 4" not in html and "nan" not in html
+    assert "blank image" in html and "0 of 4" not in html and "nan" not in html
 
 
 def test_the_recommended_methods_have_only_one_orange_or_olive_colour(tmp_path):
