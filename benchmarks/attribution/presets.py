@@ -1,6 +1,7 @@
 """Load a method by its name, from the library's presets or from the searches in `conf/methods`.
 
-A command finds these searches with `--config-dir benchmarks/attribution/conf`.
+A command finds these searches with `--config-dir benchmarks/attribution/conf`. Those in
+`other_searches` also need `plugins=[benchmarks]`.
 """
 
 from pathlib import Path
@@ -28,5 +29,5 @@ def load_method_settings(name: str) -> dict[str, Any]:
 def build_named_method(name: str) -> Any:
     """Build the method of a preset, or raise UsageError if there is no such preset."""
     if name in SEARCH_PRESETS:
-        return build_component(load_method_settings(name))
+        return build_component(load_method_settings(name), allowed=["benchmarks"])
     return resolve_component("methods", name)

@@ -53,7 +53,7 @@ def parse_method(specification: str) -> Method:
         for key in parent_keys:
             node = node[key]
         node[last_key] = yaml.safe_load(value)
-    return build_component(settings)
+    return build_component(settings, allowed=["benchmarks"])
 
 
 def format_loss_line(results: Results, name: str, objective: Objective) -> Sequence[str]:

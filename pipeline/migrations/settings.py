@@ -54,6 +54,10 @@ MOVED_CLASSES = {
     "methods.moxi.Moxi": "methods.subset.Subset",
     "methods.undesirable_greedy.UndesirableGreedy": "methods.subset.Subset",
 }
+MOVED_TO_BENCHMARKS = {
+    f"pixel_quorum.attribution.searches.{name}": f"benchmarks.attribution.other_searches.{name}"
+    for name in ("beam.Beam", "joint.Joint", "windowed.Windowed")
+}
 
 _GREEDY = {"_target_": "pixel_quorum.attribution.searches.greedy.Greedy"}
 _TARGET = {"_target_": "pixel_quorum.attribution.scores.target.Target", "read": "log_odds"}
@@ -105,6 +109,13 @@ def upgrade_components(tree: Any) -> Any:
 
 
 def _upgrade_component(node: dict[str, Any]) -> dict[str, Any]:
+    node = _leave_former_package(node)
+    if moved := MOVED_TO_BENCHMARKS.get(str(node.get("_target_"))):
+        node["_target_"] = moved
+    return node
+
+
+def _leave_former_package(node: dict[str, Any]) -> dict[str, Any]:
     top_level, _, path = str(node.get("_target_")).partition(".")
     if top_level != "pipeline" or ".".join(path.split(".")[-2:]) not in STORED_CLASSES:
         return node

@@ -12,6 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 from optuna.storages.journal import JournalFileBackend, JournalStorage
 
+from pixel_quorum import load_comparison
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
@@ -19,8 +20,10 @@ from tests.support import pets
 from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
 from tests.support.releases import (
+    approximate_stored,
     assert_audit_is_repeated_unchanged,
     assert_opens_with_stored_numbers,
+    list_numbers,
     read_quantities,
     read_row_files,
     unpack_release,
@@ -50,6 +53,7 @@ REMOVED_FORMS = {
     ),
     "evaluate": (
         *(*NETWORK, "methods=[moxi_beam]", "curve_maskings=[blur]", "report=false"),
+        "plugins=[benchmarks]",
         f"hydra.searchpath=[{ROOT}/benchmarks/attribution/conf]",
     ),
 }
@@ -57,7 +61,7 @@ AUDIT = (
     *("audit", "pets", *pets.SETTINGS, "model.weights=pets.pth", "plugins=[tests]", "out=audit"),
     *("findings.concepts=0", "findings.image_text_model=null"),
 )
-REEVALUATE = ("reevaluate", "plugins=[tests,torch]", "label_check=skip")
+REEVALUATE = ("reevaluate", "plugins=[tests,torch,benchmarks]", "label_check=skip")
 BASELINES = ("recommended", "judge", "evaluate")
 
 
@@ -89,7 +93,16 @@ def stored_runs(without_report):
 
 @pytest.mark.parametrize("out", [*COMMANDS, *REMOVED_FORMS])
 def test_the_rows_give_the_stored_numbers_without_a_change_to_any_file(out):
-    assert_opens_with_stored_numbers(out)
+    assert_opens_with_stored_numbers(out, ["benchmarks"] if out == "evaluate" else [])
+
+
+def test_the_rows_of_a_search_that_has_left_the_library_open_without_its_class():
+    """Only the class can tell that the method has no heatmap whose magnitudes a metric reads."""
+    stored = list_numbers(
+        pq.read_table("evaluate/summary.parquet").drop_columns("reads_magnitudes")
+    )
+    opened = list_numbers(load_comparison("evaluate").aucs)
+    assert {key: opened[key] for key in stored} == approximate_stored(stored)
 
 
 def is_replaced(row):
@@ -114,11 +127,14 @@ def test_the_same_command_computes_only_the_wrong_rows(out):
     assert run_job_inline("verify", f"out={out}") == 0
 
 
-def test_the_rows_under_one_other_masking_are_kept_when_the_own_masking_joins_them():
-    files, n_rows = read_row_files("evaluate"), pq.read_table("evaluate/results").num_rows
+def test_a_search_that_has_become_a_plugin_gives_its_stored_rows_and_those_of_the_own_masking():
+    stored = read_kept_rows("evaluate")
     assert run_job_inline("run", *REMOVED_FORMS["evaluate"], "out=evaluate") == 0
-    assert read_row_files("evaluate").items() > files.items()
-    assert pq.read_table("evaluate/results").num_rows == 2 * n_rows
+    rows = read_kept_rows("evaluate")
+    assert len(rows) == 2 * len(stored) > 0
+    for identity, row in stored.items():
+        assert rows[identity]["order"] == row["order"]
+        assert rows[identity]["value"] == pytest.approx(row["value"], abs=1e-4)
 
 
 def test_a_sweep_records_each_cell_once():

@@ -29,7 +29,7 @@ def fingerprint_component(role: str, node: Any) -> str:
     return compute_fingerprint(
         select_model_identity(node)
         if role == "model"
-        else describe_component(build_component(node))
+        else describe_component(build_component(node, allowed=["benchmarks"]))
     )
 
 

@@ -68,9 +68,9 @@ def read_files():
     return {path: path.read_bytes() for path in Path().rglob("*") if path.is_file()}
 
 
-def assert_opens_with_stored_numbers(out):
+def assert_opens_with_stored_numbers(out, plugins=()):
     files = read_files()
-    result = pixel_quorum.load_comparison(out)
+    result = pixel_quorum.load_comparison(out, plugins=plugins)
     assert result.rows.num_rows == pq.read_table(f"{out}/results").num_rows
     assert_has_numbers(result.aucs, pq.read_table(f"{out}/summary.parquet"))
     assert run_job_inline("verify", f"out={out}") == 0

@@ -5,21 +5,21 @@ from types import SimpleNamespace
 import pytest
 import torch
 
+from benchmarks.attribution.other_searches.beam import Beam
+from benchmarks.attribution.other_searches.joint import Joint
+from benchmarks.attribution.other_searches.windowed import Windowed
 from pixel_quorum.attribution.methods import play
 from pixel_quorum.attribution.methods.subset import Subset
 from pixel_quorum.attribution.searches import SearchResult, Stop
 from pixel_quorum.attribution.searches.backward import Backward
-from pixel_quorum.attribution.searches.beam import Beam
 from pixel_quorum.attribution.searches.bidirectional import Bidirectional
 from pixel_quorum.attribution.searches.both_ends import BothEnds
 from pixel_quorum.attribution.searches.greedy import Greedy
-from pixel_quorum.attribution.searches.joint import Joint
 from pixel_quorum.attribution.searches.phase_window import PhaseWindow
 from pixel_quorum.attribution.searches.revised import Revised
 from pixel_quorum.attribution.searches.rivals import Rivals
 from pixel_quorum.attribution.searches.screened import Screened
 from pixel_quorum.attribution.searches.stale_scope import StaleScope
-from pixel_quorum.attribution.searches.windowed import Windowed
 from pixel_quorum.inference.game import drive_coroutine
 from pixel_quorum.inference.players import build_prefix_coalitions
 from tests.support.games import build_moxi

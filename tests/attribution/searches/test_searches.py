@@ -4,19 +4,19 @@ import numpy as np
 import pytest
 import torch
 
+from benchmarks.attribution.other_searches.beam import Beam
+from benchmarks.attribution.other_searches.joint import Joint
+from benchmarks.attribution.other_searches.windowed import Windowed
 from pixel_quorum.api.presets import build_preset
 from pixel_quorum.attribution.methods.moxi_minus import MoxiMinus
 from pixel_quorum.attribution.methods.random import Random
 from pixel_quorum.attribution.methods.subset import Subset
 from pixel_quorum.attribution.scores.submodular import Submodular
 from pixel_quorum.attribution.scores.target import Target
-from pixel_quorum.attribution.searches.beam import Beam
 from pixel_quorum.attribution.searches.bidirectional import Bidirectional
 from pixel_quorum.attribution.searches.greedy import Greedy
-from pixel_quorum.attribution.searches.joint import Joint
 from pixel_quorum.attribution.searches.phase_window import PhaseWindow
 from pixel_quorum.attribution.searches.stale_scope import StaleScope
-from pixel_quorum.attribution.searches.windowed import Windowed
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.game import Coalitions, build_toy_game, drive_coroutine
 from tests.support.searches import TWO_SIDED_SCORE, NonlinearGame

@@ -16,7 +16,11 @@ from pixel_quorum.inference.masking import PixelMasking
 from pixel_quorum.inference.masking.blur import Blur
 from tests.support.processes import ROOT
 
-PACKAGES = ("attribution", "inference")
+PACKAGES = (
+    "pixel_quorum.attribution",
+    "pixel_quorum.inference",
+    "benchmarks.attribution.other_searches",
+)
 # The fingerprint of each component's default settings. It is null for components with required
 # settings, whose presets are pinned in preset_fingerprints.json.
 PINNED = json.loads((ROOT / "tests" / "fixtures" / "component_fingerprints.json").read_text())
@@ -27,7 +31,7 @@ def classes():
     """All dataclasses of the packages that hold components."""
     result = []
     for name in PACKAGES:
-        package = import_module(f"pixel_quorum.{name}")
+        package = import_module(name)
         for info in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
             result += [
                 value

@@ -4,4 +4,4 @@ moxi_beam:
   score:
     _target_: pixel_quorum.attribution.scores.target.Target
   search:
-    _target_: pixel_quorum.attribution.searches.beam.Beam
+    _target_: benchmarks.attribution.other_searches.beam.Beam

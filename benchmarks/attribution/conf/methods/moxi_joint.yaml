@@ -5,4 +5,4 @@ moxi_joint:
   score:
     _target_: pixel_quorum.attribution.scores.target.Target
   search:
-    _target_: pixel_quorum.attribution.searches.joint.Joint
+    _target_: benchmarks.attribution.other_searches.joint.Joint

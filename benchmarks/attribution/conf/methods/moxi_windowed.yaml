@@ -4,4 +4,4 @@ moxi_windowed:
   score:
     _target_: pixel_quorum.attribution.scores.target.Target
   search:
-    _target_: pixel_quorum.attribution.searches.windowed.Windowed
+    _target_: benchmarks.attribution.other_searches.windowed.Windowed

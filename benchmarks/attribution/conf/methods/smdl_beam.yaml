@@ -5,4 +5,4 @@ defaults:
 smdl_beam:
   _target_: pixel_quorum.attribution.methods.subset.Subset
   search:
-    _target_: pixel_quorum.attribution.searches.beam.Beam
+    _target_: benchmarks.attribution.other_searches.beam.Beam

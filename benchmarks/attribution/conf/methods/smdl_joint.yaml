@@ -5,4 +5,4 @@ defaults:
 smdl_joint:
   _target_: pixel_quorum.attribution.methods.subset.Subset
   search:
-    _target_: pixel_quorum.attribution.searches.joint.Joint
+    _target_: benchmarks.attribution.other_searches.joint.Joint

@@ -5,4 +5,4 @@ defaults:
 smdl_windowed:
   _target_: pixel_quorum.attribution.methods.subset.Subset
   search:
-    _target_: pixel_quorum.attribution.searches.windowed.Windowed
+    _target_: benchmarks.attribution.other_searches.windowed.Windowed

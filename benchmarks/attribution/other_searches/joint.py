@@ -9,13 +9,18 @@ from typing import Any, ClassVar
 import numpy as np
 import torch
 
-from ...core.components.limits import Component, at_least, between, setting
-from ...errors import UsageError
-from ...inference.game import Game, Query
-from ..scores import SetFunction
-from .base import SearchResult, Stop
-from .candidates import argmax_with_ties, argsort_descending
-from .walk import Walk, append_players
+from pixel_quorum.attribution.scores import SetFunction
+from pixel_quorum.attribution.searches import (
+    SearchResult,
+    Stop,
+    Walk,
+    append_players,
+    argmax_with_ties,
+    argsort_descending,
+)
+from pixel_quorum.core.components.limits import Component, at_least, between, setting
+from pixel_quorum.errors import UsageError
+from pixel_quorum.inference.game import Game, Query
 
 
 @dataclass(frozen=True, kw_only=True)

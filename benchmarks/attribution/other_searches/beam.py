@@ -8,12 +8,16 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from ...core.components.limits import Component, at_least, setting
-from ...inference.game import Game, Query
-from ..scores import SetFunction, SetValues
-from .base import SearchResult, Stop
-from .candidates import argmax_with_ties, build_candidate_sets
-from .walk import Walk
+from pixel_quorum.attribution.scores import SetFunction, SetValues
+from pixel_quorum.attribution.searches import (
+    SearchResult,
+    Stop,
+    Walk,
+    argmax_with_ties,
+    build_candidate_sets,
+)
+from pixel_quorum.core.components.limits import Component, at_least, setting
+from pixel_quorum.inference.game import Game, Query
 
 
 class _BeamEntry(NamedTuple):

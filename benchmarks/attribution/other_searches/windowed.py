@@ -6,12 +6,10 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from ...core.components.limits import Component, at_least, setting
-from ...inference.game import Game, Query
-from ..scores import SetFunction
-from .base import SearchResult, Stop
-from .candidates import argsort_descending
-from .walk import Walk
+from pixel_quorum.attribution.scores import SetFunction
+from pixel_quorum.attribution.searches import SearchResult, Stop, Walk, argsort_descending
+from pixel_quorum.core.components.limits import Component, at_least, setting
+from pixel_quorum.inference.game import Game, Query
 
 
 @dataclass(frozen=True, kw_only=True)
