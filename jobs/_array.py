@@ -8,11 +8,20 @@ code at the time of the submission. The rest is the user's own command.
 
 import importlib
 import sys
+from collections.abc import Mapping
 from dataclasses import replace
-from functools import partial
 
 from pixel_quorum.curves.array_tasks import TaskArray
+from pixel_quorum.curves.run import prepare_run, retry_without_unusable_method
+from pixel_quorum.curves.sweep import compute_cells
+from pixel_quorum.errors import UsageError
+from pixel_quorum.runtime.completion import compute_missing_rows, report_row_counts
 from pixel_quorum.runtime.config.command import Command
+from pixel_quorum.runtime.config.history import list_optional_methods
+from pixel_quorum.runtime.config.sweeps import iterate_valid_settings
+from pixel_quorum.runtime.sweep import Combination, Sweep
+from pixel_quorum.runtime.tracking import check_tracker_available
+from pixel_quorum.runtime.verification.default_directory import check_run_directory
 
 
 def main() -> None:
@@ -24,20 +33,53 @@ def main() -> None:
 
 def build_command(part: str, n_tasks: int, id: str, name: str) -> Command:
     """Return a command that reads its arguments as the job `name` does, but does only one part."""
-    module = importlib.import_module(f"{__package__}.{name}")
-    command = module.main
-    array = TaskArray(
-        name=id,
-        n_tasks=n_tasks,
-        list_optional_methods=getattr(module, "list_optional_methods", list),
-    )
-    if part == "join":
-        job = partial(array.finish_run, command.job)
-        sweep = partial(array.finish_sweep, command.sweep)
-    else:
-        job = partial(array.compute_slice, int(part))
-        sweep = partial(array.compute_sweep_slice, int(part))
-    return replace(command, job=job, sweep=sweep)
+    command = importlib.import_module(f"{__package__}.{name}").main
+    array = TaskArray(name=id, n_tasks=n_tasks)
+
+    def run_part(sweep: Sweep) -> int:
+        if part != "join":
+            return _run_task(array, int(part), sweep)
+        cells = list(iterate_valid_settings(sweep))
+        with array.join_tasks(cells):
+            if sweep.axes or not cells:
+                return command.sweep(sweep)
+            command.job(cells[0])
+            return 0
+
+    return replace(command, job=lambda x: run_part(Sweep.of_single_run(x)), sweep=run_part)
+
+
+def _run_task(array: TaskArray, task: int, sweep: Sweep) -> int:
+    """Compute the missing rows of one task in every cell, and return the exit status."""
+    if cells := list(iterate_valid_settings(sweep)):
+        if not sweep.axes:
+            check_run_directory(cells[0])
+        check_tracker_available(cells[0])
+        if not array.prepare_task(task, cells):
+            print("This task has nothing to compute, because there are fewer images than tasks.")
+            return 0
+
+    def compose(options: Mapping[str, str]) -> Combination:
+        if (cell := sweep.compose(options)).error:
+            return cell
+        return replace(cell, settings=array.narrow_settings(task, cell.settings))
+
+    if cells and not sweep.axes:  # A single run is recorded as no cell, and raises its errors.
+        outcome = retry_without_unusable_method(
+            lambda x: compute_missing_rows("curves", prepare_run(x)),
+            compose({}).settings,
+            list_optional_methods(),
+        )
+        report_row_counts(outcome)
+        return 0
+    results = compute_cells(replace(sweep, compose=compose), list_optional_methods())
+    print(results.format_table())
+    # Invalid cells must not keep the others from their report, in which they are named.
+    failures = [result.failure for result in results.cells]
+    if None in failures and all(isinstance(x, UsageError | None) for x in failures):
+        return 0
+    print(*(f"error: {text}" for text in results.describe_failures()), sep="\n")
+    return results.exit_status
 
 
 if __name__ == "__main__":

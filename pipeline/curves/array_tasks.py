@@ -6,9 +6,9 @@ command in `out`. That command finds its rows, and reports as after a single run
 any row that is missing or outdated, so its table is never based on a part of the images.
 """
 
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import numpy as np
 import pyarrow as pa
@@ -20,18 +20,11 @@ from ..core.storage.rewrite import discard_rows
 from ..core.storage.scope import load_last_scope, was_joined_last
 from ..data import build_dataset
 from ..errors import RunError, UsageError
-from ..runtime import tracking
-from ..runtime.completion import compute_missing_rows, report_row_counts
 from ..runtime.run.reuse.lock import Lock
 from ..runtime.run.settings import RunOptions
-from ..runtime.sweep import Combination, Sweep
-from ..runtime.sweep.grid import iterate_combinations
-from ..runtime.verification.default_directory import check_run_directory
 from .joining import JoinResult, join_runs
 from .joining.records import KeysByShard
 from .rows import CURVES
-from .run import prepare_run, retry_without_unusable_method
-from .sweep import compute_cells
 
 TASKS_FOLDER = "tasks"
 
@@ -47,67 +40,16 @@ class _TaskOptions:
 
 @dataclass(frozen=True, kw_only=True)
 class TaskArray:
-    """The tasks of one command.
+    """The directories of one command's tasks. A single run is a command with one cell.
 
     Attributes:
         name: Keeps the tasks apart from those of other settings or code with the same `out`.
-        list_optional_methods: Names the methods that are left out if they cannot work.
     """
 
     name: str
     n_tasks: int
-    list_optional_methods: Callable[[], Container[str]]
 
-    def compute_slice(self, task: int, settings: Settings) -> None:
-        """Compute the missing rows of one task."""
-        check_run_directory(settings)
-        if not self._prepare_task(task, [settings]):
-            return
-        outcome = retry_without_unusable_method(
-            lambda x: compute_missing_rows("curves", prepare_run(x)),
-            self._narrow_settings(task, settings),
-            self.list_optional_methods(),
-        )
-        report_row_counts(outcome)
-
-    def compute_sweep_slice(self, task: int, sweep: Sweep) -> int:
-        """Compute the missing rows of one task in every cell, and return the exit status."""
-        cells = _list_valid_cells(sweep)
-        if cells and not sweep.axes:
-            self.compute_slice(task, cells[0])
-            return 0
-        if cells and not self._prepare_task(task, cells):
-            return 0
-
-        def narrow(cell: Combination) -> Combination:
-            if cell.error:
-                return cell
-            return replace(cell, settings=self._narrow_settings(task, cell.settings))
-
-        narrowed = replace(sweep, compose=lambda options: narrow(sweep.compose(options)))
-        results = compute_cells(narrowed, self.list_optional_methods())
-        print(results.format_table())
-        # Invalid cells must not keep the others from their report, in which they are named.
-        failures = [result.failure for result in results.cells]
-        is_done = None in failures and all(isinstance(x, UsageError | None) for x in failures)
-        if not is_done:
-            print(*(f"error: {text}" for text in results.describe_failures()), sep="\n")
-        return 0 if is_done else results.exit_status
-
-    def finish_run(self, run: Callable[[Settings], None], settings: Settings) -> None:
-        """Join the tasks of a single run, and let `run` check and report the rows."""
-        with self._join_tasks([settings]):
-            run(settings)
-
-    def finish_sweep(self, run: Callable[[Sweep], int], sweep: Sweep) -> int:
-        """Join the tasks of a sweep, let `run` check and report the rows, and return its status."""
-        with self._join_tasks(_list_valid_cells(sweep)):
-            return run(sweep)
-
-    def _locate_task(self, task: int, out: str) -> str:
-        return Storage(out).location(TASKS_FOLDER, self.name, f"{task}-of-{self.n_tasks}")
-
-    def _narrow_settings(self, task: int, settings: Settings) -> Settings:
+    def narrow_settings(self, task: int, settings: Settings) -> Settings:
         """Return the settings of a task. Only the last job can judge the share of failed rows."""
         options = read_options(_TaskOptions, settings)
         return {
@@ -118,14 +60,13 @@ class TaskArray:
             "max_failed": 1.0,
         }
 
-    def _prepare_task(self, task: int, cells: Sequence[Settings]) -> bool:
+    def prepare_task(self, task: int, cells: Sequence[Settings]) -> bool:
         """Copy the rows that `out` has of a new task's images, and return whether it has work."""
-        tracking.check_tracker_available(cells[0])
         samples_by_out: dict[str, dict[str, list[str]]] = {}
         has_error = False
         for cell in {compute_fingerprint([x["out"], x["dataset"]]): x for x in cells}.values():
             try:
-                data = build_dataset(self._narrow_settings(task, cell))
+                data = build_dataset(self.narrow_settings(task, cell))
                 for index, positions in data.select_samples():
                     if keys := index.keys.take(positions).to_pylist():
                         samples = samples_by_out.setdefault(str(cell["out"]), {})
@@ -138,13 +79,10 @@ class TaskArray:
                 wanted = {shard: pa.array(keys) for shard, keys in samples.items()}
                 with suppress(RunError):  # The task computes whatever could not be copied.
                     _copy_rows([out], directory, cells[0], wanted)
-        has_work = has_error or bool(samples_by_out)
-        if not has_work:
-            print("This task has nothing to compute, because there are fewer images than tasks.")
-        return has_work
+        return has_error or bool(samples_by_out)
 
     @contextmanager
-    def _join_tasks(self, cells: Sequence[Settings]) -> Iterator[None]:
+    def join_tasks(self, cells: Sequence[Settings]) -> Iterator[None]:
         """Copy the tasks' rows to `out`, and remove their directories if the block succeeds."""
         outs = list(dict.fromkeys(str(cell["out"]) for cell in cells))
         for out in outs:
@@ -166,6 +104,9 @@ class TaskArray:
                     storage.fs.rmdir(storage.path(TASKS_FOLDER, self.name))
                     storage.fs.rmdir(storage.path(TASKS_FOLDER))
 
+    def _locate_task(self, task: int, out: str) -> str:
+        return Storage(out).location(TASKS_FOLDER, self.name, f"{task}-of-{self.n_tasks}")
+
 
 def _copy_rows(
     sources: Sequence[str], out: str, settings: Settings, samples: KeysByShard | None = None
@@ -185,11 +126,6 @@ def _discard_unrequested_rows(directory: str, settings: Settings) -> None:
         entries = scope.entries if scope and not was_joined_last(run) else ()
         requested = [x for entry in entries for x in entry.settings.fingerprints.values()]
         discard_rows(run, lambda rows: ~np.isin(rows["fingerprint"].to_pylist(), requested))
-
-
-def _list_valid_cells(sweep: Sweep) -> list[Settings]:
-    cells = map(sweep.compose, iterate_combinations(sweep.axes))
-    return [cell.settings for cell in cells if cell.error is None]
 
 
 def _has_rows(out: str) -> bool:

@@ -35,7 +35,7 @@ from ...core.system.terminal import guard_output
 from ...data.moving import use_command_places
 from ...errors import MultilineUsageError, RunError, UsageError
 from ..run.settings import TORCH_ENVIRONMENT
-from ..sweep import Combination, Sweep
+from ..sweep import Sweep
 from ..sweep.grid import run_in_turn
 from . import history
 from .arguments import find_typed_pipes, split_arguments
@@ -79,7 +79,7 @@ class Command:
 
     name: str
     schema: type
-    job: Callable[[dict[str, Any]], None]
+    job: Callable[[dict[str, Any]], object]
     translate: Callable[[list[str]], list[str]] = list
     sweep: Callable[[Sweep], int] | None = None
     positional_setting: str = ""
@@ -107,8 +107,7 @@ class Command:
             return parse_sweep(overrides, partial(compose, is_sweep=True))
         settings = compose(overrides)
         settings.pop("sweep", None)
-        cell = Combination(options={}, settings=settings)
-        return Sweep(axes=(), strategy={}, compose=lambda _: cell)
+        return Sweep.of_single_run(settings)
 
     def __call__(self) -> None:
         """Run the command with the arguments in `sys.argv`, and exit if it fails.
@@ -228,7 +227,11 @@ class Command:
             for settings in cells:
                 check_output_files(self.name, settings, is_sweep=True)
             with use_command_places(cells):
-                sys.exit(self._run_sweep(separate_swept_datasets(self.name, sweep, overrides)))
+                sweep = separate_swept_datasets(self.name, sweep, overrides)
+                if self.sweep:
+                    sys.exit(self.sweep(sweep))
+                run_in_turn(sweep, self.job)
+                sys.exit(0)
         check_hydra_settings(config, overrides, is_sweep=False)
         settings = resolve_settings(config, self.schema)
         settings.pop("sweep", None)
@@ -236,19 +239,6 @@ class Command:
         check_output_files(self.name, settings)
         with use_command_places([settings]):
             self.job(separate_from_stored_datasets(self.name, settings, overrides))
-
-    def _run_sweep(self, sweep: Sweep) -> int:
-        """Run all cells of a sweep and return the exit status.
-
-        The job's `sweep` function decides the status. Without that function, the cells run in turn,
-        the first error is raised, and the status is 0 if there is no error.
-
-        A cell of a sweep is one combination of the swept values.
-        """
-        if self.sweep:
-            return self.sweep(sweep)
-        run_in_turn(sweep, self.job)
-        return 0
 
 
 def entry_point(

@@ -70,6 +70,13 @@ class Sweep:
     strategy: Mapping[str, Any]
     compose: Callable[[Mapping[str, str]], Combination]
 
+    @classmethod
+    def of_single_run(cls, settings: Mapping[str, Any]) -> Sweep:
+        """Describe a command without `-m` as a sweep with one cell."""
+        return cls(
+            axes=(), strategy={}, compose=lambda _: Combination(options={}, settings=settings)
+        )
+
 
 def list_corners(axes: Sequence[Axis]) -> list[dict[str, str]]:
     """Return the options of the cells with the first, and with the last value of every axis."""
