@@ -4,6 +4,8 @@ import hashlib
 import os
 from pathlib import Path
 
+from ..core.system.files import write_atomically
+
 _CHECKSUM_BYTES = 16
 
 
@@ -25,3 +27,17 @@ def strip_checksum(raw: bytes) -> memoryview | None:
     content = memoryview(raw)[_CHECKSUM_BYTES:]
     checksum = hashlib.blake2b(content, digest_size=_CHECKSUM_BYTES).digest()
     return content if checksum == raw[:_CHECKSUM_BYTES] else None
+
+
+def read_cache_file(path: Path) -> bytes | None:
+    """Return what `write_cache_file` has stored, or None if the file is missing or damaged."""
+    try:
+        content = strip_checksum(path.read_bytes())
+    except OSError:
+        return None
+    return None if content is None else bytes(content)
+
+
+def write_cache_file(path: Path, content: bytes) -> None:
+    """Store bytes with their checksum, or raise OSError."""
+    write_atomically(str(path), prepend_checksum(content))

@@ -14,8 +14,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from ..core.system.files import write_atomically
-from ..data.cache_files import get_cache_directory, prepend_checksum, strip_checksum
+from ..data.cache_files import (
+    get_cache_directory,
+    read_cache_file,
+    write_cache_file,
+)
 from .class_prompts import fill_templates
 from .downloads import hold_process_lock
 from .loading import hash_weights
@@ -68,18 +71,18 @@ def load_or_compute_prototypes(key: Any, compute: Callable[[], TextPrototypes]) 
     encoded_key = json.dumps([CACHE_FORMAT_VERSION, key]).encode()
     file_name = hashlib.blake2b(encoded_key, digest_size=16).hexdigest()
     path = get_cache_directory("prototypes") / file_name
-    prototypes = _read_cache_file(path)
+    prototypes = _read_prototypes(path)
     if prototypes is not None:
         return prototypes
     with hold_process_lock("-prototypes"):
-        prototypes = _read_cache_file(path)  # Another process may have written it meanwhile.
+        prototypes = _read_prototypes(path)  # Another process may have written it meanwhile.
         if prototypes is None:
             prototypes = compute()
-            _write_cache_file(path, prototypes)
+            _write_prototypes(path, prototypes)
     return prototypes
 
 
-def _write_cache_file(path: Path, prototypes: TextPrototypes) -> None:
+def _write_prototypes(path: Path, prototypes: TextPrototypes) -> None:
     """Write prototypes to the cache, or log a warning if the cache is not writable."""
     header = {
         "scale": prototypes.scale,
@@ -89,7 +92,7 @@ def _write_cache_file(path: Path, prototypes: TextPrototypes) -> None:
     }
     content = json.dumps(header).encode() + b"\n" + prototypes.rows_KD.numpy().tobytes()
     try:
-        write_atomically(str(path), prepend_checksum(content))
+        write_cache_file(path, content)
     except OSError as error:
         logger.error(
             "%s cannot be written, so every process encodes the class prompts again (%s). Set "
@@ -99,15 +102,11 @@ def _write_cache_file(path: Path, prototypes: TextPrototypes) -> None:
         )
 
 
-def _read_cache_file(path: Path) -> TextPrototypes | None:
+def _read_prototypes(path: Path) -> TextPrototypes | None:
     """Return the prototypes in a cache file, or None if the file is missing or damaged."""
-    try:
-        content = strip_checksum(path.read_bytes())
-    except OSError:
+    if (content := read_cache_file(path)) is None:
         return None
-    if content is None:
-        return None
-    header_line, _, matrix_bytes = bytes(content).partition(b"\n")
+    header_line, _, matrix_bytes = content.partition(b"\n")
     header = json.loads(header_line)
     rows_KD = torch.from_numpy(np.frombuffer(matrix_bytes, np.float32).copy()).view(header["shape"])
     return TextPrototypes(rows_KD, header["scale"], header["bias"], header["digest"])

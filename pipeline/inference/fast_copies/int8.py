@@ -16,8 +16,11 @@ import torch
 from filelock import FileLock
 from torch import Tensor
 
-from ...core.system.files import write_atomically
-from ...data.cache_files import get_cache_directory, prepend_checksum, strip_checksum
+from ...data.cache_files import (
+    get_cache_directory,
+    read_cache_file,
+    write_cache_file,
+)
 from ...models import Model
 from ...models.customisation import has_customised_layers
 from ...models.loading import hash_weights
@@ -29,6 +32,7 @@ from .features import FeatureNetwork, build_example_inputs, count_flops
 CONVERSION_VERSION = 1
 """A part of the cache key. Increase it when the same model is converted differently."""
 OPSET = 18
+NOISY_LOGGERS = ("torch", "onnx", "onnx_ir", "onnxruntime", "onnxscript")
 TOKENS_PER_CALL = 256
 """Short rows share a call, which reads the weights once. Larger calls overflow the CPU's cache."""
 
@@ -124,12 +128,10 @@ def _read_or_convert(model: Model, reads_tokens: bool) -> bytes:
     with ExitStack() as stack:
         with suppress(OSError, NotImplementedError):  # Some file systems have no locks.
             stack.enter_context(FileLock(path.with_suffix(".lock")))
-        with suppress(OSError):
-            if (cached := strip_checksum(path.read_bytes())) is not None:
-                return bytes(cached)
-        content = _convert(model, reads_tokens)
-        with suppress(OSError):
-            write_atomically(str(path), prepend_checksum(content))
+        if (content := read_cache_file(path)) is None:
+            content = _convert(model, reads_tokens)
+            with suppress(OSError):
+                write_cache_file(path, content)
         return content
 
 
@@ -169,15 +171,22 @@ def export_features(model: Model, path: Path, *, reads_tokens: bool) -> None:
 @contextmanager
 def _silence_libraries() -> Iterator[None]:
     """Hide the pages of advice and graph listings that the exporter and the quantiser print."""
-    root_logger = logging.getLogger()
-    # Without any handler, the quantiser's calls of `logging.warning` would install one for good.
-    handler = logging.NullHandler()
+    root, handler = logging.root, logging.NullHandler()
+    names = [name for name in list(root.manager.loggerDict) if name.startswith(NOISY_LOGGERS)]
     with ExitStack() as stack:
-        stack.callback(logging.disable, root_logger.manager.disable)
-        stack.callback(root_logger.removeHandler, handler)
-        logging.disable(logging.CRITICAL)
-        root_logger.addHandler(handler)
+        for logger in map(logging.getLogger, {*NOISY_LOGGERS, *names}):
+            stack.callback(logger.setLevel, logger.level)
+            logger.setLevel(logging.CRITICAL + 1)
+        # The quantiser calls `logging.warning`, which installs a handler for good if there is none.
+        root.addHandler(handler)
+        stack.callback(root.removeHandler, handler)
+        root.addFilter(_is_not_from_quantiser)
+        stack.callback(root.removeFilter, _is_not_from_quantiser)
         stack.enter_context(warnings.catch_warnings(action="ignore"))
         stack.enter_context(redirect_stdout(io.StringIO()))
         stack.enter_context(redirect_stderr(io.StringIO()))
         yield
+
+
+def _is_not_from_quantiser(record: logging.LogRecord) -> bool:
+    return "onnxruntime" not in record.pathname
