@@ -29,10 +29,6 @@ PARTNERS_INPUT_PREFIX = ":partners-"
 DONORS_INPUT_PREFIX = ":donors-"
 """The start of the name of the images from which the masking `donors` has filled."""
 DRAW_PREFIXES = (PARTNERS_INPUT_PREFIX, DONORS_INPUT_PREFIX)
-REREAD_SUFFIX = ".2"
-"""It follows the hash of a heatmap that earlier releases have read differently, or not at all."""
-ENLARGED_SUFFIX = ".3"
-"""It follows that of a coarse heatmap, which earlier releases have enlarged into flat blocks."""
 ORDER_INPUTS = (IMAGE_INPUT, PLAYERS_INPUT, ANSWER_BOXES_INPUT, HEATMAP_INPUT_PREFIX)
 """The inputs on which an order depends. Others matter to the metric."""
 CLASS_NAME_INPUTS = (CLASSES_INPUT, METRIC_BOXES_INPUT, ANSWER_BOXES_INPUT)
@@ -61,17 +57,12 @@ def split_content(content: str | None) -> dict[str, str]:
 
 def keep_own_heatmaps(content: str, own_names: Collection[str]) -> str:
     """Remove all stored heatmaps from a value of `content`, except those with these names."""
-    return " ".join(
-        entry
-        for entry in content.split(" ")
-        if not entry.startswith(HEATMAP_INPUT_PREFIX) or entry.partition("=")[0] in own_names
-    )
+    return _remove_inputs(content, [HEATMAP_INPUT_PREFIX], except_names=own_names)
 
 
 def keep_data_inputs(content: str) -> str:
     """Remove the inputs that belong to a model: its class names and its stored heatmaps."""
-    entries = keep_own_heatmaps(content, ()).split(" ")
-    return " ".join(entry for entry in entries if entry.partition("=")[0] not in CLASS_NAME_INPUTS)
+    return _remove_inputs(content, [HEATMAP_INPUT_PREFIX, *CLASS_NAME_INPUTS])
 
 
 def list_heatmap_hashes(content: str | None) -> list[str]:
@@ -79,7 +70,7 @@ def list_heatmap_hashes(content: str | None) -> list[str]:
     return [
         value.partition(".")[0]
         for name, value in split_content(content).items()
-        if name.startswith(HEATMAP_INPUT_PREFIX)
+        if _get_input_kind(name) == HEATMAP_INPUT_PREFIX
     ]
 
 
@@ -97,6 +88,13 @@ def have_different_inputs(
         first_hashes[name] != second_hashes[name]
         for name in first_hashes.keys() & second_hashes.keys()
         if names is None or _get_input_kind(name) in names
+    )
+
+
+def _remove_inputs(content: str, kinds: Collection[str], except_names: Collection[str] = ()) -> str:
+    named = ((entry.partition("=")[0], entry) for entry in content.split(" "))
+    return " ".join(
+        entry for name, entry in named if name in except_names or _get_input_kind(name) not in kinds
     )
 
 

@@ -79,25 +79,10 @@ def is_folder_of_tars(directory: str) -> bool:
     )
 
 
-def find_tables(path: str) -> list[str]:
-    """List the tables that are the data of a value of `dataset.path`, if any, in sorted order."""
-    import fsspec  # See `_choose_image_tables` for the reason of these late imports.
+def choose_tables(directory: str, names: Iterable[str]) -> list[str]:
+    """List the sorted tables that are the data of a directory with these files, if any."""
+    from .image_tables import is_image_table_name  # See `_choose_image_tables`.
 
-    from .folders.folder_layout import drop_skipped_files
-    from .image_tables import find_image_tables, is_image_table_name
-    from .locations import to_local_path, translate_storage_errors
-    from .patterns import is_glob_pattern
-
-    local_path = to_local_path(path)
-    if local_path is not None and os.path.isdir(local_path):
-        directory, names = local_path, walk_files(local_path, [])
-    elif local_path is None and not is_glob_pattern(path) and not path.endswith(TABLE_SUFFIXES):
-        with translate_storage_errors("dataset.path", path):
-            fs, root = fsspec.core.url_to_fs(path)
-            listing = [str(name).removeprefix(root).lstrip("/") for name in fs.find(root)]
-        directory, names = fs.unstrip_protocol(root), drop_skipped_files(listing, [])
-    else:
-        return find_image_tables(path)
     contents = sort_contents(names)
     tables = _choose_image_tables(directory, contents)
     if not tables and not contents.images:  # Reading them explains why they have no images.

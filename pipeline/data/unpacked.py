@@ -9,6 +9,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, ClassVar
 
+import fsspec
 import numpy as np
 
 from ..core.components.limits import setting
@@ -18,12 +19,14 @@ from .annotations.image_lists import AnnotatedImages, is_annotation_file
 from .classes.label_hints import suggest_label_list
 from .classes.label_sets import encode_label_members
 from .description import SourceDescription, describe_reader
-from .folder_form import find_tables, list_unread_files
-from .folders.folder_layout import FolderLayout
+from .file_types import TABLE_SUFFIXES
+from .folder_form import choose_tables, list_unread_files
+from .folders.directory_walk import walk_files
+from .folders.folder_layout import FolderLayout, drop_skipped_files
 from .folders.path_conventions import find_splits_in_names
-from .image_tables import ImageTables
+from .image_tables import ImageTables, find_image_tables
 from .listings import shared_listing
-from .locations import to_local_path
+from .locations import to_local_path, translate_storage_errors
 from .members import WholeFile
 from .packers.csv_file import CsvFile
 from .packers.entries import Entry, Reader, count_entries
@@ -32,7 +35,7 @@ from .packers.inspection import PlannedSample, format_missing_images, inspect_en
 from .packers.list_formats import LIST_SUFFIXES
 from .packers.metadata_lists import METADATA_FILE_NAMES, CombinedLists, find_metadata_lists
 from .packers.stray_lists import explain_stray_lists, list_unlisted_images
-from .patterns import expand_braces
+from .patterns import expand_braces, is_glob_pattern
 from .samples import SampleRef
 from .shard_index import ShardIndex, build_index_from_locations
 from .shard_listing import derive_shard_names
@@ -221,7 +224,7 @@ class Images(Shards):
     @shared_listing
     def _tables(self) -> ImageTables | None:
         """The tables that `path` names, or None if the images are separate files."""
-        urls = [url for path in self._paths for url in find_tables(path)]
+        urls = [url for path in self._paths for url in _find_tables(path)]
         if not urls:
             return None
         # The JSON of a table's sample has all simple columns, and is read as the JSON in a tar.
@@ -338,3 +341,16 @@ def _locate_members(item: PlannedSample | Entry) -> dict[str, Any]:
     members |= encode_label_members(item.entry.all_labels)
     members["json"] = item.json
     return members
+
+
+def _find_tables(path: str) -> list[str]:
+    """List the tables that are the data of a value of `dataset.path`, which may be a directory."""
+    local_path = to_local_path(path)
+    if local_path is not None and os.path.isdir(local_path):
+        return choose_tables(local_path, walk_files(local_path, []))
+    if local_path is not None or is_glob_pattern(path) or path.endswith(TABLE_SUFFIXES):
+        return find_image_tables(path)
+    with translate_storage_errors("dataset.path", path):
+        fs, root = fsspec.core.url_to_fs(path)
+        listing = [str(name).removeprefix(root).lstrip("/") for name in fs.find(root)]
+    return choose_tables(fs.unstrip_protocol(root), drop_skipped_files(listing, []))

@@ -11,6 +11,7 @@ from typing import Any
 from ..attribution.methods.feature_layer import list_read_layers
 from ..attribution.methods.function import FunctionMethod
 from ..attribution.methods.function_outputs import ends_in_activation
+from ..attribution.methods.stored_heatmaps import ENLARGED_SUFFIX
 from ..attribution.metrics.function import FunctionMetric
 from ..audits.repair.retests import Reference, get_finding_key
 from ..audits.repair.source import FindingsSource
@@ -21,7 +22,6 @@ from ..core.storage.trials import read_trials
 from ..core.system.counts import join_words
 from ..curves.analysis.row_settings import read_row_settings
 from ..curves.rows import CURVES
-from ..data.content import ENLARGED_SUFFIX
 from ..errors import UsageError
 from ..models import Model
 from ..studies.base.description import Describer, ResultDescription, describe_results

@@ -13,7 +13,7 @@ from torch import Tensor
 from ...core.components import compute_fingerprint
 from ...core.components.limits import setting
 from ...data import Sample
-from ...data.content import ENLARGED_SUFFIX, HEATMAP_INPUT_PREFIX, REREAD_SUFFIX, add_inputs
+from ...data.content import HEATMAP_INPUT_PREFIX, add_inputs
 from ...data.file_matching import FileMatcher
 from ...data.keyed_files import KeyedFiles
 from ...errors import UsageError
@@ -23,6 +23,11 @@ from .base import MethodCoroutine, ScoringMethod, use_for_all_objectives
 from .heatmap_alignment import Coverage, align_heatmap
 from .heatmap_files import InputLayout, decode_heatmap_file
 from .heatmaps import check_is_finite, rank_players_by_heatmap
+
+REREAD_SUFFIX = ".2"
+"""It follows the hash of a heatmap that earlier releases have read differently, or not at all."""
+ENLARGED_SUFFIX = ".3"
+"""It follows that of a coarse heatmap, which earlier releases have enlarged into flat blocks."""
 
 
 @dataclass(frozen=True, kw_only=True)
