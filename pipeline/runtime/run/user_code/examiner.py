@@ -171,8 +171,8 @@ def _rows_agree(stored: Row, computed: Row) -> bool:
     pairs = [(stored[x], computed.get(x)) for x in columns if stored.get(x) is not None]
     rows = (stored, computed)
     if all(row.get("log_odds") is not None for row in rows):  # Every curve has the whole image.
-        ends = (row["log_odds"][0 if row["objective"] == "deletion" else -1] for row in rows)
-        pairs.append(tuple([end, 1] for end in ends))
+        old, new = (row["log_odds"][0 if row["objective"] == "deletion" else -1] for row in rows)
+        pairs.append(([old, 1], [new, 1]))  # The 1 gives log-odds near 0 a tolerance too.
     for pair in pairs:
         old, new = (np.asarray(values, float) for values in pair)
         tolerance = ROW_TOLERANCE * np.abs(old[np.isfinite(old)]).max(initial=0)
