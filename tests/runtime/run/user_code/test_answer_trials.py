@@ -53,7 +53,7 @@ def embedder():
     return Embedder(nn.Sequential(nn.Flatten(), nn.Linear(3 * 32 * 32, 4)))
 """
 SETTINGS = ("photos", "plugins=[answer_code]", "players=patch2", "cluster.actors=0")
-MODULE = ("model=module", "model.preprocessing={input_size:[3,32,32]}")
+MODULE = ("model=module", "model.preprocessing={input_size:[3,32,32],mean:[0,0,0],std:[1,1,1]}")
 SEGMENTER = (*MODULE, "model.name=answer_code.Segmenter", "answer=mask")
 
 
