@@ -1,7 +1,7 @@
 """Count how often each patch is in the evidence of a class, and draw these maps."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
@@ -11,9 +11,9 @@ import pyarrow.compute as pc
 from ...analysis.report import encoding, overlays
 from ...analysis.report.image_reader import RunImageReader
 from ...core.system.name_hashes import hash_name
-from ...inference.players import View
 from ..findings.annotations.check import explain_ambiguous_masks
 from ..findings.annotations.locator import ObjectLocator
+from ..findings.report.pictures import view_as_class
 from .fill_results import Controls, FillResult, passes_controls
 
 MIN_IMAGES = 5
@@ -125,13 +125,8 @@ def draw_class_map(
 
 def _mark_object(objects: ObjectLocator, reader: RunImageReader, target: int) -> np.ndarray | None:
     """Return the object of the reader's image, or None if it has no usable mask or box."""
-    assert reader.view.sample is not None
-    # The row has the model's index of the class, whereas the reader has the dataset's.
-    sample = replace(reader.view.sample, label=target, class_names=reader.class_names)
     try:
-        object_HW = objects.outline(
-            View(reader.view.image_CHW, reader.preprocessing, sample), target
-        )
+        object_HW = objects.outline(view_as_class(reader, target), target)
     except ValueError, OSError:
         return None
     return None if object_HW is None else object_HW.numpy()

@@ -8,8 +8,9 @@ import pyarrow.compute as pc
 
 from ...core.system.counts import format_count
 from .annotations.check import group_annotated_rows, summarise_objects
+from .concepts.kinds import separate_contexts
 from .concepts.plan import MIN_CONCEPT_IMAGES, MIN_CONTEXT_IMAGES
-from .concepts.verdicts import Concept, separate_contexts
+from .concepts.verdicts import Concept
 from .cues.groups import MIN_GROUP_FRACTION, MIN_GROUP_SIZE
 from .cues.result import MAX_FINDINGS, has_enough_test_images
 from .effects.paired import MIN_PAIRS

@@ -16,7 +16,8 @@ from ...errors import UsageError
 from ...studies.base import AggregationOptions
 from .base.paired_tests import count_hypothesis_tests
 from .concepts.judging import judge_concepts, select_concept_findings
-from .concepts.verdicts import Concept, separate_contexts
+from .concepts.kinds import separate_contexts
+from .concepts.verdicts import Concept
 from .coverage import (
     describe_coverage,
     describe_untested_contexts,

@@ -3,6 +3,7 @@
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, ClassVar
 
 import numpy as np
@@ -56,7 +57,7 @@ class Shortcut(ABC):
         """The index of the class that the shortcut makes the model predict."""
         return self.group["predicted"]
 
-    @property
+    @cached_property
     def id(self) -> str:
         """The shortcut's identifier, made of its type and class, such as `context-701`."""
         return f"{self.kind}-{self.target}"
@@ -162,6 +163,11 @@ class Shortcut(ABC):
     def _select_stress_pairs(self, test: str) -> list[Row]:
         """Return the stored per-image outcomes of one way of adding or removing the shortcut."""
         return [pair for pair in self.stress_pairs if pair["test"] == test]
+
+    def _identify(self) -> dict[str, Any]:
+        """Return the summary columns that say which shortcut a row is about."""
+        names = {"id": self.id, "name": self.id}
+        return names | {"predicted": self.target, "cue": self.kind, "what": self.description}
 
     def _summarise_cost(self) -> dict[str, Any]:
         """Return summary columns on the real errors and the accuracy loss due to the shortcut."""

@@ -8,7 +8,7 @@ from ...analysis.report.tables import wrap_text
 from ...analysis.statistics.summary_files import build_typed_table
 from ...core.storage import RunDir
 from ...studies.base import AggregationOptions, Study, StudySummary
-from .concepts.sentences import TEST_EXPLANATIONS
+from .concepts.kinds import TEST_EXPLANATIONS
 from .report import tables
 from .report.section import build_section, build_tracker_samples, list_linked_images
 from .results import StoredFindings, load_findings
@@ -27,7 +27,7 @@ def summarise_findings(run: RunDir, options: AggregationOptions) -> StudySummary
     The rows become findings.parquet. All contexts and concepts become concepts.parquet.
     """
     stored = load_findings(run, options)
-    document = _build_document(stored, options.confidence)
+    document = build_document(stored, options.confidence)
     concept_records = [x for name in ("context", "concepts") for x in document.tables[name].records]
     return StudySummary(
         run=run,
@@ -42,7 +42,7 @@ def summarise_findings(run: RunDir, options: AggregationOptions) -> StudySummary
     )
 
 
-def _build_document(stored: StoredFindings, confidence: float) -> Document:
+def build_document(stored: StoredFindings, confidence: float) -> Document:
     """Return the conclusion of a shortcut search, its tables, its pictures and its limitations."""
     cues, context = tables.build_cue_table(stored), tables.build_context_table(stored)
     concepts = tables.build_concept_table(stored, stored.parts, "The concepts of each class")

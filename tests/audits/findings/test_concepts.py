@@ -32,7 +32,7 @@ from pixel_quorum.audits.findings.report.section import build_section
 from pixel_quorum.audits.findings.results import StoredFindings, read_step_rows
 from pixel_quorum.audits.findings.rows import EVIDENCE, MANIFEST_PATH
 from pixel_quorum.audits.findings.search import steps
-from pixel_quorum.audits.findings.study import summarise_findings
+from pixel_quorum.audits.findings.study import build_document, summarise_findings
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.engine import Engine
@@ -166,7 +166,9 @@ def test_a_faint_hint_that_decides_between_two_classes_is_no_finding(dataset, tm
     assert not stored.findings and "too faint to count" in stored.describe(context)
     assert isinstance(context, Concept) and replace(context, n_choices=100).is_relied_on
     # The statement of each concept has the rules, but the report states them only once.
-    page = build_section(RunDir(str(tmp_path), EVIDENCE), stored, 0.95, 0).html
+    page = build_section(
+        RunDir(str(tmp_path), EVIDENCE), stored, build_document(stored, 0.95), 0.95, 0
+    ).html
     statements = " ".join(map(stored.describe, stored.concepts))
     for rule in ("The model has few classes", "so a region counts for that class only"):
         assert statements.count(rule) > 1 and page.count(rule) == 1

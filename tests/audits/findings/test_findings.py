@@ -51,6 +51,7 @@ from pixel_quorum.audits.findings.sampling import (
     shuffle_images,
 )
 from pixel_quorum.audits.findings.search import steps
+from pixel_quorum.audits.findings.study import build_document
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.core.storage.provenance import StoredSettings
 from pixel_quorum.curves.rows import CURVES
@@ -279,7 +280,7 @@ def build_table(rows: list[dict]) -> pa.Table:
 
 def build_findings_section(run: RunDir, *findings: Any) -> Section:
     stored = StoredFindings(verdict="", findings=findings, image_reader=IMAGE_READER)
-    return build_section(run, stored, 0.95, 24)
+    return build_section(run, stored, build_document(stored, 0.95), 0.95, 24)
 
 
 def render(*findings: Any) -> str:

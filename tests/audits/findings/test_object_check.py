@@ -9,10 +9,11 @@ from PIL import Image
 
 from pixel_quorum.audits.findings.editing.tiles import decode_tile
 from pixel_quorum.audits.findings.options import MaskOptions
-from pixel_quorum.audits.findings.report.object_sheet import draw_hidden_objects
+from pixel_quorum.audits.findings.report.pictures import draw_hidden_objects
 from pixel_quorum.audits.findings.report.section import build_section
 from pixel_quorum.audits.findings.rows import EVIDENCE
 from pixel_quorum.audits.findings.search import steps
+from pixel_quorum.audits.findings.study import build_document
 from pixel_quorum.core.storage import RunDir
 from tests.audits.findings.test_concepts import SIDE, build_model
 from tests.support.files import encode, write_tar
@@ -103,5 +104,7 @@ def test_the_sheet_shows_whether_the_objects_are_hidden(run_search, tmp_path, sc
     tiles = draw_hidden_objects(run, stored)
     assert [tile["key"][0] for tile in tiles] == ["0"] * 8 + ["1"] * 8
     assert {bool(decode_tile(tile["image"]).max() < 160) for tile in tiles} == {scale == 1}
-    assert tiles[0]["image"] in build_section(run, stored, 0.95, 8).html
-    assert "<img" not in build_section(run, stored, 0.95, 0).html
+    assert (
+        tiles[0]["image"] in build_section(run, stored, build_document(stored, 0.95), 0.95, 8).html
+    )
+    assert "<img" not in build_section(run, stored, build_document(stored, 0.95), 0.95, 0).html

@@ -10,7 +10,8 @@ from ..base.paired_tests import add_p_values, count_hypothesis_tests
 from ..row_views import RegionRow
 from ..rows import Group
 from ..shortcut import Row
-from .verdicts import Concept, Context
+from .kinds import Context, Part
+from .verdicts import Concept
 
 
 def judge_concepts(
@@ -52,7 +53,7 @@ def judge_concepts(
                 continue
             pairs = later_pairs.get((region.group_name, region.subject)) or region.pairs
             measured = [pair for pair in pairs if pair["hit"] is not None]
-            concept = (Context if region.subject == "context" else Concept)(
+            concept = (Context if region.subject == "context" else Part)(
                 group=groups_by_name[region.group_name],
                 row=row | {"pairs": measured},
                 confidence=confidence,

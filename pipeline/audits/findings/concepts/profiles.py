@@ -28,7 +28,6 @@ from ..rows import METHOD, ImageRecord
 from ..sampling import has_context
 from .editor import ConceptEditor
 from .follow_ups import FollowUpWork
-from .vocabulary import SURROUNDINGS, THINGS
 from .work import ClassImages
 
 N_DIRECTION_PAIRS = 32
@@ -44,6 +43,28 @@ CUT_OUT_SIDE = 112
 
 MIN_NAME_LOG_ODDS = -8.0
 """If no word fits better than this, the concept gets no name."""
+
+SURROUNDINGS = (
+    *("sky", "clouds", "the sea", "water", "a lake", "a river", "a beach", "sand", "a desert"),
+    *("snow", "ice", "mountains", "rocks", "a forest", "trees", "branches", "leaves", "bushes"),
+    *("grass", "a field", "a garden", "flowers", "soil", "gravel", "wood", "darkness", "a sunset"),
+    *("an underwater scene", "a road", "a street", "pavement", "buildings", "a roof", "a wall"),
+    *("bricks", "a fence", "a cage", "a net", "a window", "a door", "a room", "a kitchen"),
+    *("a workshop", "a shop", "a stage", "a stadium", "a floor", "a carpet", "tiles", "a table"),
+    *("a sofa", "a bed", "shelves", "fabric", "paper", "metal", "glass", "a white background"),
+    *("a black background", "a blurred background", "a shadow", "lights"),
+)
+"""What may lie around an object. "A reflection" is left out, because an object is painted over with
+the mirror image of its surroundings."""
+
+THINGS = (
+    *("a person", "a crowd", "a face", "hair", "hands", "legs", "clothes", "a hat", "glasses"),
+    *("an animal's head", "eyes", "a beak", "wings", "feathers", "fur", "a tail", "paws"),
+    *("a car", "wheels", "a boat", "a machine", "tools", "buttons", "cables", "ropes", "a pole"),
+    *("a box", "a plate", "food", "a toy", "a screen", "text", "a logo", "a sign", "a ruler"),
+    *("a frame", "stripes", "dots"),
+)
+"""Parts of objects, and things that come with them."""
 
 
 def bound_profile_passes(n_mistakes: int) -> int:
@@ -175,18 +196,13 @@ class ProfileWork(FollowUpWork):
             if row.needs_objects and not has_context(record):
                 continue
             mistake = self.read_annotated(
-                record if row.needs_objects else _drop_object_annotation(record)
+                record if row.needs_objects else record._replace(object_share=None)
             )
             carrier = carriers[number % len(carriers)]
             trio = Trio(mistake, carrier, carrier)  # The correction needs no other image.
             examination = yield from editor.examine(probe, "present", trio, record.label)
             outcomes.append(examination.outcome)
         return outcomes
-
-
-def _drop_object_annotation(record: ImageRecord) -> ImageRecord:
-    """Return a copy of an image's record that treats its object as not annotated."""
-    return record._replace(object_share=None)
 
 
 def _select_example_images(

@@ -1,6 +1,6 @@
-"""The results of a concept and of a context."""
+"""Decide from its tests whether the model relies on a concept. `kinds` words the result."""
 
-from collections.abc import Sequence
+from abc import abstractmethod
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import compress
@@ -11,8 +11,7 @@ import pyarrow as pa
 import torch
 from PIL import Image
 
-from ....analysis.statistics.intervals import estimate_mean, estimate_proportion
-from ....core.components import compute_fingerprint
+from ....analysis.statistics.intervals import estimate_mean
 from ..base.paired_tests import PairedShortcut
 from ..editing.cells import pool_to_cells, upsample_grid
 from ..editing.tiles import decode_tile
@@ -22,24 +21,19 @@ from ..effects.paired import (
     MIN_NORMALISED_EFFECT,
     Effect,
 )
-from ..effects.wording import Wording, format_log_odds, format_percent
 from ..row_views import ProfileRow, RegionRow
 from ..rows import (
     CELLS_PER_SIDE,
     FAMILYWISE_ALPHA,
-    ID_DIGITS,
     MANY_FLIPS_OVER_CHANCE,
     ImageRecord,
 )
 from ..shortcut import Outcomes, Row
-from .sentences import (
-    CONCEPT_WORDING,
-    CONTEXT_EXPLANATION,
-    CONTEXT_WORDING,
-    FEW_CLASSES_EXPLANATION,
-    SCREENED_OUT,
-    TOO_FAINT,
-    describe_effect,
+
+FEW_CLASSES_EXPLANATION = (
+    "The model has few classes, and must give one of them even to an image without any object, so "
+    "the faintest hint can decide. A region therefore counts only if it changes the log-odds by at "
+    f"least {MIN_NORMALISED_EFFECT:.0%} of the change that whole images of the class make."
 )
 
 
@@ -71,26 +65,6 @@ class Concept(PairedShortcut):
         return RegionRow.read(self.row)
 
     @property
-    def kind(self) -> str:
-        """The type of shortcut, which is `concept`: a recurring region in a class's images."""
-        return "concept"
-
-    @property
-    def id(self) -> str:
-        """The concept's identifier, such as `concept-701-3fa2` for a concept of class 701.
-
-        The last part changes with the concept's regions, so an ID never means two concepts.
-        """
-        return self._id
-
-    @cached_property
-    def _id(self) -> str:
-        """The cached identifier, made of the class and a short hash of the concept's regions."""
-        first_key = ImageRecord(*self.group["tried"][0]).key
-        digest = compute_fingerprint([first_key, self.region.subject, self.region.cells_by_image])
-        return f"concept-{self.target}-{digest[:ID_DIGITS]}"
-
-    @property
     def role(self) -> str:
         """Whether the concept is part of the `object`, of its `context`, or `unknown`.
 
@@ -118,11 +92,6 @@ class Concept(PairedShortcut):
             return None
         misses = self._select_stress_pairs("absent")
         return Impact.count(self.n_mistakes, mistakes or (), misses)
-
-    @property
-    def description(self) -> str:
-        """The concept in a few words."""
-        return "a concept that is not the object" if self.role == "context" else "a concept"
 
     @property
     def decisive_effects(self) -> list[Effect]:
@@ -196,10 +165,9 @@ class Concept(PairedShortcut):
         return self.region.blank_prediction == self.target
 
     @property
+    @abstractmethod
     def counts(self) -> tuple[int, int]:
-        """The number of held-out images that contain the concept, and of all held-out images."""
-        regions = self.region.cells_by_image
-        return sum(map(bool, regions[len(regions) // 2 :])), self.region.n_held_out
+        """The number of tested images that have the concept, and of all tested images."""
 
     @property
     def sheet(self) -> Image.Image | None:
@@ -232,11 +200,7 @@ class Concept(PairedShortcut):
         """The concept's statistics as one flat row for concepts.parquet and findings.parquet."""
         n_present, n_images = self.counts
         columns: dict[str, Any] = {
-            "id": self.id,
-            "name": self.id,
-            "predicted": self.target,
-            "cue": self.kind,
-            "what": self.description,
+            **self._identify(),
             "model_labelled_name": self.name,
             "role": self.role,
             "marked": self.mark is not None,
@@ -250,19 +214,12 @@ class Concept(PairedShortcut):
         }
         if self.is_relied_on and self.role != "object":
             columns |= self._summarise_cost()
-        if n_images and self.kind == "concept":
-            presence = estimate_proportion(n_present, n_images, self.confidence)
-            columns |= presence.to_columns("present")
+        columns |= self._summarise_presence()
         for test, effect in self.effects.items():
             columns |= effect.to_columns() | {f"{test}_p": self.p_values[test]}
             if test != "removed":
                 columns[f"{test}_normalised"] = self.normalise_effect(test)
         return columns
-
-    @property
-    def wording(self) -> Wording:
-        """The phrases that the report's sentence templates use for a concept."""
-        return CONCEPT_WORDING
 
     @property
     def carriers(self) -> list[ImageRecord]:
@@ -300,44 +257,17 @@ class Concept(PairedShortcut):
         own, other = np.nanmedian(score_n[is_own_n]), np.nanmedian(score_n[~is_own_n])
         return score_n - (own + other) / 2 if own > other else None
 
-    def state(self, class_name: str) -> str:
-        """Say in a sentence that the model recognises the class by something beside the object."""
-        name = self._hint
-        return f"The model tells {class_name} by something{name} that is not the object."
-
     def describe(self, class_name: str) -> str:
         """Describe the concept's test results in sentences, followed by their caveats."""
         return " ".join([self.describe_tests(class_name), *self.list_caveats(class_name)])
 
-    def describe_presence(self, class_name: str) -> tuple[str, str]:
-        """Return the phrases "with <concept>" and "without <concept>", to name image subsets."""
-        name = f"{self.id}{self._hint}"
-        return f"with {name}", f"without {name}"
-
+    @abstractmethod
     def describe_tests(self, class_name: str) -> str:
         """Say how common the concept is, whether it is the object, and what its tests show."""
-        n_present, n_images = self.counts
-        sentences = [
-            f"This concept{self._hint} is in {n_present} of {n_images} held-out images "
-            f"that are classified as {class_name}.",
-            self._describe_role(),
-            *(describe_effect(effect, class_name) for effect in self.decisive_effects),
-        ]
-        if self.region.is_screened_out:
-            sentences.append(SCREENED_OUT)
-        elif not self.effects:
-            sentences.append("It is too rare to be tested.")
-        elif not self.significant_effects:
-            sentences.append("No test shows that the model relies on it.")
-        elif self.is_too_faint:
-            sentences.append(TOO_FAINT)
-        return " ".join(sentences)
 
     def list_caveats(self, class_name: str) -> list[str]:
-        """List the caveats on the concept's tests, such as the correction for multiple tests."""
+        """List the caveats on the concept's tests, which apply to a model with few classes."""
         caveats = []
-        if self.kind == "concept" and self.effects and not self.significant_effects:
-            caveats.append("The tests are corrected for their number.")
         if self.is_too_faint:
             caveats.append(FEW_CLASSES_EXPLANATION)
         if self.is_class_of_blank and "alone" in self.effects:
@@ -347,101 +277,15 @@ class Concept(PairedShortcut):
             )
         return caveats
 
-    def _describe_role(self) -> str:
-        """Return a sentence on whether a concept is the object."""
-        role = "background" if self.role == "context" else "the object"
-        if self.mark:
-            return f"You have marked it as {role}."
-        if self.role == "unknown":
-            return "It may be the object or background."
-        outside = self.region.share_outside_object
-        return (
-            f"It counts as {role}, because {outside:.0%} of it lies outside the annotated objects."
-        )
-
     @property
     def _hint(self) -> str:
         """The text " (<name>, model-labelled)" for use in sentences, or "" without a name."""
         return f" ({self.name}, model-labelled)" if self.name else ""
 
+    @abstractmethod
     def _list_members(self) -> list[int]:
-        """Return the indices of the class's sampled images that contain the concept."""
-        return [member for member, cells in enumerate(self.region.cells_by_image) if cells]
+        """Return the indices of the class's sampled images that have the concept."""
 
-
-class Context(Concept):
-    """The background of a class, which is tested by classifying images with the object hidden."""
-
-    @property
-    def kind(self) -> str:
-        """The type of shortcut, which is `context`: everything outside the object."""
-        return "context"
-
-    @property
-    def id(self) -> str:
-        """The background's identifier, such as `context-701` for class 701."""
-        return f"context-{self.target}"
-
-    @property
-    def description(self) -> str:
-        """A short phrase that names the background in reports."""
-        return "the background around the object"
-
-    @property
-    def wording(self) -> Wording:
-        """The phrases that the report's sentence templates use for a background."""
-        return CONTEXT_WORDING
-
-    @property
-    def counts(self) -> tuple[int, int]:
-        """The number of images that keep their class without the object, and of all tested ones."""
-        return len(self._list_members()), len(self.region.pairs)
-
-    def state(self, class_name: str) -> str:
-        """Say briefly how often the background alone gives the class, compared with a control."""
-        effect = self.effects["alone"]
-        return (
-            f"The model tells {class_name} by the background{self._hint}. With "
-            f"the object hidden, {format_percent(effect.rate)} of its images are still called "
-            f"{class_name}, but only {effect.control_rate.value:.0%} of other images are."
-        )
-
-    def describe_presence(self, class_name: str) -> tuple[str, str]:
-        """Return phrases that name the images with and without the class's usual background."""
-        name = self._hint
-        return (
-            f"on the usual background of {class_name}{name}",
-            f"without their usual background{name and f' (not {self.name}, model-labelled)'}",
-        )
-
-    def describe_tests(self, class_name: str) -> str:
-        """Describe in full how often and how strongly the class is predicted without its object."""
-        n_present, n_images = self.counts
-        effect = self.effects["alone"]
-        text = (
-            f"With the object hidden, {n_present} of {n_images} images of {class_name} are still "
-            f"classified so: {format_percent(effect.rate)}, against "
-            f"{format_percent(effect.control_rate)} for the control. {CONTEXT_EXPLANATION} "
-            f"The background{self._hint} changes the log-odds of the class by "
-            f"{format_log_odds(effect.log_odds_change)}, which is "
-            f"{self.normalise_effect('alone'):z.0%} of the change that whole images of the "
-            "class make."
-        )
-        if self.is_relied_on:
-            text += (
-                " The model can therefore tell the class from its surroundings. This alone does "
-                "not show that the surroundings overrule a visible object."
-            )
-        return f"{text} {TOO_FAINT}" if self.is_too_faint else text
-
-    def _list_members(self) -> list[int]:
-        """Return the indices of the images that still get the class with the object hidden."""
-        return sorted(pair["image"] for pair in self.region.pairs if pair["hit"])
-
-
-def separate_contexts(concepts: Sequence[Concept]) -> tuple[list[Concept], list[Concept]]:
-    """Split a list into the whole backgrounds of classes and the remaining concepts."""
-    return (
-        [concept for concept in concepts if isinstance(concept, Context)],
-        [concept for concept in concepts if not isinstance(concept, Context)],
-    )
+    def _summarise_presence(self) -> dict[str, float]:
+        """Return any further columns on how common the concept is."""
+        return {}

@@ -96,7 +96,7 @@ class Finding(Shortcut):
         """The results of adding the shortcut to images of other classes, as a typed record."""
         return TrialRow.read(self.row)
 
-    @property
+    @cached_property
     def id(self) -> str:
         """An ID such as `mark-1-3fa2`, from the shortcut's kind, class and group of images."""
         digest = compute_fingerprint(self.group["name"])[:ID_DIGITS]
@@ -160,11 +160,8 @@ class Finding(Shortcut):
         mistakes = self.misclassified_images
         outside_fractions = [row["outside"] for row in self.images if row["outside"] is not None]
         return {
-            "id": self.id,
+            **self._identify(),
             "name": self.group["name"],
-            "predicted": self.group["predicted"],
-            "cue": self.kind,
-            "what": self.description,
             "share": self.trial.share,
             # The images with the cue, and all images with this prediction.
             "images": len(self.images),

@@ -1,7 +1,7 @@
 """Build the findings section of the HTML report, and the sample images for experiment trackers."""
 
-from collections import defaultdict
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -12,28 +12,19 @@ from ....analysis.report import Section
 from ....analysis.report.document import Document
 from ....analysis.report.templates import render_template
 from ....core.storage import RunDir
-from ..concepts.sentences import TEST_EXPLANATIONS
-from ..concepts.verdicts import Concept, Context
+from ..concepts.kinds import TEST_EXPLANATIONS
+from ..concepts.verdicts import Concept
 from ..cues.result import Finding
-from ..image_rows import read_step_rows
-from ..manifest import get_located
 from ..results import StoredFindings
-from ..row_views import LocatingRow
 from ..rows import BOXES_FILE
-from ..shortcut import Shortcut
-from . import tables
-from .concept_sheet import ConceptSheet, ContextSheet, build_concept_sheet
-from .cue_sheet import MAX_IMAGES_PER_FINDING, CueSheet, get_image_id
-from .object_sheet import draw_hidden_objects
-from .sheet import Sheet
+from ..shortcut import Row
+from . import pictures, tables
 
 MAX_REPORTED_FINDINGS = 12
 MAX_REPORTED_CLASSES = 30
 """The sheets of further classes would make the page too large."""
 N_EXPANDED_FINDINGS = 3
 """The report shows this many findings at once. The reader has to unfold the rest."""
-_SHEETS: dict[type, type[Sheet]] = {Finding: CueSheet, Concept: ConceptSheet, Context: ContextSheet}
-"""The results that have more to show than the plain `Sheet` does."""
 
 
 def build_section(
@@ -49,52 +40,40 @@ def build_section(
     If there are findings, the section comes first. A `gallery_size` of 0 leaves out all images.
     `linked_images` is unused, because the section has no gallery of its own.
     """
-    sheets: list[dict[str, Any]] = []
-    image_groups: dict[str, list[str]] = {}
+    findings = stored.findings[:MAX_REPORTED_FINDINGS]
     has_images = bool(gallery_size)
-    for number, finding in enumerate(stored.findings[:MAX_REPORTED_FINDINGS], start=1):
-        filter_name = f"{number}. {stored.format_class(finding.target)}: {finding.description}"
-        sheet = _open_sheet(stored, finding)
-        if rows := sheet.gallery_images:
-            image_groups[filter_name] = ["/".join(get_image_id(row)) for row in rows]
-        link, name = f"#/images?finding={quote(filter_name)}", stored.quote_class(finding.target)
-        sheets.append(
-            {
-                "headline": finding.wording.headline.format(what=finding.description, name=name),
-                "html": sheet.render(link, has_images=has_images),
-            }
-        )
+    image_groups: dict[str, list[str]] = {}
+    gallery_links: dict[str, str] = {}
+    for number, finding in enumerate(findings, start=1):
+        if isinstance(finding, Finding):
+            name = f"{number}. {stored.format_class(finding.target)}: {finding.description}"
+            image_groups[name] = ["/".join(_get_image_id(row)) for row in finding.images]
+            gallery_links[finding.id] = f"#/images?finding={quote(name)}"
     classes = _group_concepts_by_class(stored)
+    stated_caveats = tables.list_caveats(stored, stored.contexts)
+    located = pictures.list_located_objects(run, stored) if has_images else []
     html = render_template(
         Path(__file__).with_name("section.html"),
         out=run.out,
         confidence=confidence,
-        verdict=stored.verdict,
+        stored=stored,
         document=document,
-        findings=sheets,
-        n_unlisted_findings=len(stored.findings) - len(sheets),
+        has_images=has_images,
+        findings=findings,
+        gallery_links=gallery_links,
         n_expanded=N_EXPANDED_FINDINGS,
-        located=_list_located_objects(run, stored) if has_images else [],
-        hidden_objects=draw_hidden_objects(run, stored) if has_images else [],
-        object_problems=list(dict.fromkeys(stored.manifest.get("object_problems", {}).values())),
+        located=located[:MAX_REPORTED_CLASSES],
+        hidden_objects=pictures.draw_hidden_objects(run, stored) if has_images else [],
         boxes_file=run.location(BOXES_FILE),
-        suspects=[
-            build_concept_sheet(stored, concept, has_images=has_images)
-            for concept in stored.suspects
-        ],
-        classes=[
-            (
-                stored.format_class(concepts[0].target),
-                [
-                    build_concept_sheet(stored, concept, has_images=has_images)
-                    for concept in concepts
-                ],
-            )
-            for concepts in classes[:MAX_REPORTED_CLASSES]
-        ],
+        classes=classes[:MAX_REPORTED_CLASSES],
         n_unlisted_classes=len(classes[MAX_REPORTED_CLASSES:]),
-        concept_caveats=_list_concept_caveats(stored, tables.describe_context_table(stored)),
+        concept_caveats=[
+            x for x in tables.list_caveats(stored, stored.parts) if x not in stated_caveats
+        ],
         test_explanations=TEST_EXPLANATIONS,
+        pictures=pictures,
+        build_effect_table=tables.build_effect_table,
+        list_parts_in=partial(_list_parts_in, stored),
     )
     return Section(
         html=html,
@@ -102,7 +81,7 @@ def build_section(
         datasets=list(dict.fromkeys(finding.row["dataset"] for finding in stored.findings)),
         run=run,
         image_groups=image_groups,
-        show_first=bool(sheets),
+        show_first=bool(findings),
     )
 
 
@@ -111,9 +90,10 @@ def list_linked_images(stored: StoredFindings) -> list[tuple[str, str, str]]:
     rows = [
         row
         for finding in stored.findings[:MAX_REPORTED_FINDINGS]
-        for row in _open_sheet(stored, finding).linked_images
+        if isinstance(finding, Finding)
+        for row, _ in pictures.select_cue_images(finding) + pictures.select_cured_images(finding)
     ]
-    return list(dict.fromkeys(map(get_image_id, rows)))
+    return list(dict.fromkeys(map(_get_image_id, rows)))
 
 
 def build_tracker_samples(stored: StoredFindings, limit: int) -> Iterator[dict[str, Any]]:
@@ -129,36 +109,20 @@ def build_tracker_samples(stored: StoredFindings, limit: int) -> Iterator[dict[s
     entries = {entry.id: entry for entry in (*stored.findings, *stored.suspects, *concepts)}
     for number, entry in enumerate(list(entries.values())[:limit]):
         sample: dict[str, Any] = {"key": entry.id, "finding": number < len(stored.findings)}
-        if images := _open_sheet(stored, entry).draw_examples():
+        if images := pictures.draw_examples(stored, entry):
             sample["cut-outs"] = np.hstack(images)
         yield sample | tables.build_record(stored, entry)
 
 
-def _open_sheet(stored: StoredFindings, finding: Shortcut) -> Sheet:
-    """Return the object that renders a shortcut in the report, chosen by the shortcut's type."""
-    return _SHEETS.get(type(finding), Sheet)(stored, finding)
+def _get_image_id(row: Row) -> tuple[str, str, str]:
+    """Return the dataset, shard and key of a row's image."""
+    return row["dataset"], row["shard"], row["key"]
 
 
-def _list_located_objects(run: RunDir, stored: StoredFindings) -> list[dict[str, Any]]:
-    """Collect thumbnails of each class's detected objects, classes with shortcuts first."""
-    rows = read_step_rows(run, stored.manifest, "objects")
-    tiles = defaultdict[int, list[str]](list)
-    for row in map(LocatingRow.read, rows.sort_by("key").to_pylist()):
-        if row.pictures:
-            tiles[row.label] += row.pictures
-    classes = get_located(stored.manifest)["classes"]
-    foregrounds = read_step_rows(run, stored.manifest, "foregrounds")
-    for row in map(LocatingRow.read, foregrounds.to_pylist()):
-        if classes[row.group_name].get("is_foreground"):
-            tiles[row.target] = list(row.pictures)
-    targets = {finding.target for finding in stored.findings}
-    labels = sorted(tiles, key=lambda label: (label not in targets, label))
-    return [
-        {"class_name": stored.format_class(label), "tiles": tiles[label][:MAX_IMAGES_PER_FINDING]}
-        | {"is_foreground": False, **classes[str(label)]}
-        for label in labels[:MAX_REPORTED_CLASSES]
-        if str(label) in classes
-    ]
+def _list_parts_in(stored: StoredFindings, context: Concept) -> list[Concept]:
+    """Return the concepts that lie in a background, the strongest first."""
+    parts = (x for x in stored.parts if x.target == context.target and x.role == "context")
+    return sorted(parts, key=lambda part: -part.summary.get("alone_log_odds", 0))
 
 
 def _group_concepts_by_class(stored: StoredFindings) -> list[list[Concept]]:
@@ -176,13 +140,3 @@ def _group_concepts_by_class(stored: StoredFindings) -> list[list[Concept]]:
     ):
         concepts_by_class.setdefault(concept.target, []).append(concept)
     return list(concepts_by_class.values())
-
-
-def _list_concept_caveats(stored: StoredFindings, stated_text: str) -> list[str]:
-    """Return the distinct caveats of all concepts, except those that `stated_text` contains."""
-    caveats = dict.fromkeys(
-        caveat
-        for concept in stored.parts
-        for caveat in concept.list_caveats(stored.quote_class(concept.target))
-    )
-    return [caveat for caveat in caveats if caveat not in stated_text]

@@ -1,19 +1,19 @@
 """Lay out the findings, contexts and concepts of a run as tables."""
 
 from collections.abc import Sequence
+from itertools import chain
 from typing import Any
 
 from ....analysis.report.tables import Table, format_interval
-from ..concepts.sentences import CONTEXT_EXPLANATION, FEW_CLASSES_EXPLANATION
+from ..concepts.kinds import CONTEXT_EXPLANATION
 from ..concepts.verdicts import Concept
 from ..cues.result import summarise_evidence_outside_boxes
-from ..effects.paired import TESTS
+from ..effects.paired import TESTS, Effect
 from ..effects.wording import (
+    format_log_odds,
     format_percent,
-    quote_class_name,
 )
 from ..results import AnyFinding, StoredFindings
-from .concept_sheet import EFFECT_HEADINGS, format_effect
 
 CUE_HEADINGS = (
     "prediction",
@@ -26,6 +26,7 @@ CUE_HEADINGS = (
     "misclassified",
     "ID",
 )
+EFFECT_HEADINGS = ("images", "get the class", "control", "difference", "change of log-odds")
 CUE_LEGEND = """\
 images: How many of the images with this prediction have the cue.
 cue added: The fraction of images of other classes that get this prediction when the cue is added.
@@ -72,7 +73,7 @@ def build_context_table(stored: StoredFindings) -> Table:
     cells = [
         [
             stored.format_class(context.target),
-            *format_effect(context.effects["alone"]),
+            *_format_effect(context.effects["alone"]),
             f"{context.normalise_effect('alone'):z.0%}",
             context.id if context.is_relied_on else "-",
         ]
@@ -90,17 +91,13 @@ def describe_context_table(stored: StoredFindings) -> str:
         "with the control. The strength compares the change of log-odds with the change that whole "
         "images of the class make."
     )
-    contexts = stored.contexts
-    if any(context.is_too_faint for context in contexts):
-        text += f" {FEW_CLASSES_EXPLANATION}"
-    for context in contexts:
-        if context.is_class_of_blank:
-            name = quote_class_name(stored.format_class(context.target))
-            text += (
-                f" A blank image is classified as {name}, so the background of that class must "
-                "also give higher log-odds than the blank image."
-            )
-    return text
+    return " ".join([text, *list_caveats(stored, stored.contexts)])
+
+
+def list_caveats(stored: StoredFindings, concepts: Sequence[Concept]) -> list[str]:
+    """Return the distinct caveats on the tests of some concepts or contexts."""
+    caveats = (concept.list_caveats(stored.quote_class(concept.target)) for concept in concepts)
+    return list(dict.fromkeys(chain.from_iterable(caveats)))
 
 
 def build_concept_table(stored: StoredFindings, concepts: Sequence[Concept], title: str) -> Table:
@@ -125,6 +122,12 @@ def build_concept_table(stored: StoredFindings, concepts: Sequence[Concept], tit
     return Table(["ID", "class", "role", "images", *TESTS, "relied on"], cells, title, records)
 
 
+def build_effect_table(concept: Concept) -> Table:
+    """Tabulate the tests of one concept."""
+    rows = [[test, *_format_effect(effect)] for test, effect in concept.effects.items()]
+    return Table(["test", *EFFECT_HEADINGS], rows)
+
+
 def build_outside_table(stored: StoredFindings, confidence: float) -> Table:
     """Tabulate the fraction of the salient region outside the object, by predicted class.
 
@@ -141,3 +144,14 @@ def build_outside_table(stored: StoredFindings, confidence: float) -> Table:
     ]
     title = "Fraction of the pixels behind each prediction that lie outside the object's boxes"
     return Table(["prediction", "images", "outside"], cells, title, records)
+
+
+def _format_effect(effect: Effect) -> list[str]:
+    """Format one test as table cells: images, edited and control rates, difference, log-odds."""
+    return [
+        str(effect.n),
+        format_percent(effect.rate),
+        format_percent(effect.control_rate),
+        format_percent(effect.change, "+"),
+        format_log_odds(effect.log_odds_change),
+    ]

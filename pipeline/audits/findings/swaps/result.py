@@ -123,11 +123,7 @@ class Swap(PairedShortcut):
     def summary(self) -> dict[str, Any]:
         """The shortcut's statistics as one flat row for findings.parquet."""
         columns = {
-            "id": self.id,
-            "name": self.id,
-            "predicted": self.target,
-            "cue": self.kind,
-            "what": self.description,
+            **self._identify(),
             "images": len(self.images),
             "of_images": self.effects["added"].n,
             "p": self.p_values["added"],
