@@ -89,7 +89,7 @@ PHI = Measure("phi, %", None, lambda row: row["phi"], (-math.inf, 100), digits=1
 RANDOM_PHI = Measure(
     "phi of random masks of the same area, %",
     None,
-    lambda row: compute_phi(row["residual_before"], row["residual_random"]),
+    lambda row: float(compute_phi(row["residual_before"], row["residual_random"])),
     (-math.inf, 100),
     digits=1,
 )

@@ -4,8 +4,7 @@ Whatever needs PyTorch is imported late, so that Ray can start meanwhile.
 """
 
 import logging
-from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -195,7 +194,7 @@ class _Audit:
             settings = _limit_evidence(session, settings, self._verdict)
         elif self._verdict is None:
             preview = self.report_so_far
-        with _track_evidence(settings, self._verdict) as log_outcome:
+        with tracking.track_evaluation(settings, self._verdict) as log_outcome:
             run = session.open_run(settings)
             self.scopes["audit"] = run.request.scope
             worklist = session.reconcile_rows(run)
@@ -322,13 +321,6 @@ def _limit_evidence(
     print(f"Sufficient subsets are searched in {format_count(len(images), 'images')}.", flush=True)
     session.study.record = lambda *_: record_command([settings], is_repeat=True)
     return select_images(settings, images)
-
-
-def _track_evidence(
-    settings: dict[str, Any], verdict: StudySummary | None
-) -> AbstractContextManager[Callable[[Outcome], None]]:
-    """Log the search for evidence to the tracker, in a run that has the verdict."""
-    return tracking.track_evaluation(settings, verdict)
 
 
 def get_exit_status(settings: Mapping[str, Any], verdict: Verdict | None) -> int:

@@ -305,18 +305,14 @@ class SetSearch:
     def _choose_candidates(self, picked: list[int], gains: Mapping[int, float]) -> list[list[int]]:
         """Return the players that the next greedy step tries, in groups that are tried in turn."""
         effort = self._effort
-        untried = self._list_untried(picked, gains)
+        tried = {*picked, *gains}
+        untried = [player for player in self._heat_order or self._players if player not in tried]
         if picked:
             groups = [_rank(gains, effort.again), untried[: effort.fresh]]
         else:
             first = untried[: effort.first]
             groups = [first[i : i + effort.group] for i in range(0, len(first), effort.group)]
         return [group for group in groups if group]
-
-    def _list_untried(self, picked: list[int], gains: Mapping[int, float]) -> list[int]:
-        """Return the players that no step has tried yet, the hottest first."""
-        tried = {*picked, *gains}
-        return [player for player in self._heat_order or self._players if player not in tried]
 
     def _finish_evidence(
         self, picked: list[int], tried: Mapping[int, Reading]

@@ -1,12 +1,9 @@
 """State the results of an audit in sentences, for the terminal, the report and trackers."""
 
-from collections.abc import Mapping
-from typing import Any
-
 from ...core.system.counts import format_count
+from ..findings.effects.wording import format_percent
 from .fill_results import MAX_WRONG_CLASS_RATE, MIN_SECOND_FILL_RATE, FillChoice, FillResult
-
-Summary = Mapping[str, Any]
+from .statistics import Summary
 
 
 def name_players(players: str) -> str:
@@ -191,6 +188,6 @@ def _format_size(summary: Summary, name: str) -> str:
 
 def _format_rate(summary: Summary, name: str) -> str:
     """Return a rate with its interval, as in `3 of 4 images (75% [30, 95])`."""
-    rate, low, high = (100 * summary[name + suffix] for suffix in ("", "_low", "_high"))
+    rate = format_percent([summary[name + suffix] for suffix in ("", "_low", "_high")])
     images = format_count(summary[f"{name}_n"], "images")
-    return f"{summary[f'{name}_count']} of {images} ({rate:.0f}% [{low:.0f}, {high:.0f}])"
+    return f"{summary[f'{name}_count']} of {images} ({rate})"

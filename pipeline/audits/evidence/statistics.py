@@ -12,12 +12,12 @@ import pyarrow.compute as pc
 from ...analysis.report import GroupName
 from ...analysis.statistics import IMAGE_COLUMNS, compute_bootstrap_intervals, group_rows
 from ...analysis.statistics.attributes import select_subset
-from ...analysis.statistics.units import Units, estimate_rate
+from ...analysis.statistics.units import Units, estimate_rate, iter_image_names
 from ...core.storage import RunDir
 from ...studies.base import AggregationOptions
 from ...studies.base.titles import build_group_names
 from .class_maps import ClassMap, compute_class_maps
-from .fill_results import Controls, FillChoice, FillResult, passes_controls
+from .fill_results import FillChoice, FillResult, passes_controls
 from .rows import DEFAULT_PROBABILITY_SHARE, Outcome
 
 Summary = dict[str, Any]
@@ -68,7 +68,11 @@ def aggregate_evidence_rows(run: RunDir, options: AggregationOptions) -> AuditAg
     class_maps = {}
     for summary, group in zip(summaries, groups, strict=True):
         fingerprint = summary["fingerprint"]
-        controls = _collect_controls(group, fill_choices[fingerprint])
+        choice = fill_choices[fingerprint]  # Its controls count too, because a small audit has few.
+        controls = {
+            **(choice.result.controls if choice else {}),
+            **FillResult.count(group).controls,
+        }
         summary["fails_wrong_class_control"] = bool(controls) and not passes_controls(controls)
         class_maps[fingerprint], summary["n_withheld_maps"] = compute_class_maps(group, controls)
     return AuditAggregate(
@@ -111,8 +115,7 @@ def summarize_group(
         "removal_rate": rows["removal"].is_valid(),
         "wrong_class_rate": rows["wrong_class_found"],
     }
-    names = zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True)
-    unit_n = units.number_images(names)
+    unit_n = units.number_images(iter_image_names(rows))
     for name, flags in rates.items():
         summary |= _summarize_rate(name, flags, unit_n, options.confidence)
     for name in ("evidence", "removal"):
@@ -127,11 +130,6 @@ def _load_fill_choice(run: RunDir, fingerprint: str) -> FillChoice | None:
     choice = FillChoice.load(run, provenance["weights_hash"])
     masking = provenance["config"]["masking"]
     return choice if choice and choice.masking == masking else None
-
-
-def _collect_controls(rows: pa.Table, choice: FillChoice | None) -> Controls:
-    """Return the searches for a wrong class, also the trial's, because a small audit has few."""
-    return {**(choice.result.controls if choice else {}), **FillResult.count(rows).controls}
 
 
 def _read_shares(evidence_settings: Mapping[str, Any]) -> Summary:

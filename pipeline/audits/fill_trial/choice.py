@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import chain, islice, zip_longest
+from itertools import islice
 from typing import Any
 
 import numpy as np
@@ -21,6 +21,7 @@ from ..evidence.fill_results import FillChoice, FillResult
 from ..evidence.rows import AUDIT
 from ..evidence.sentences import describe_fill_choice
 from ..findings.base.step_runner import StepInputs
+from ..findings.sampling import take_in_turn
 from .rows import FILL_TRIAL
 
 TRIAL_IMAGES = 12
@@ -141,5 +142,5 @@ def _draw_balanced_refs(data: Shards) -> Iterator[SampleRef]:
         (sorted(queue, key=lambda entry: entry[0]) for queue in queues.values()),
         key=lambda queue: queue[0][0],
     )
-    for _, index, position in filter(None, chain.from_iterable(zip_longest(*ordered))):
+    for _, index, position in take_in_turn(ordered):
         yield index.get_ref(position)

@@ -1,8 +1,8 @@
 """Draw the random samples of images that the tests use. They depend only on the images' names."""
 
-from collections import Counter
-from collections.abc import Iterable, Sequence
-from itertools import islice
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice, zip_longest
 
 import numpy as np
 import pyarrow as pa
@@ -92,3 +92,21 @@ def build_pool(
     """
     indices = {index for target in set(targets) for index in select_others(shuffled, target, limit)}
     return [shuffled[index] for index in sorted(indices)]
+
+
+def group_by_class(
+    images: Iterable[ImageRecord],
+    get_class: Callable[[ImageRecord], int | None],
+    limit: int | None = None,
+) -> defaultdict[int, list[ImageRecord]]:
+    """Return the first `limit` images of each class. Images without a class are left out."""
+    groups = defaultdict[int, list[ImageRecord]](list)
+    for image in images:
+        if (target := get_class(image)) is not None and len(groups[target]) != limit:
+            groups[target].append(image)
+    return groups
+
+
+def take_in_turn[Item](queues: Iterable[Iterable[Item]]) -> Iterator[Item]:
+    """Yield the first item of each queue, then the second item of each, and so on."""
+    return (item for items in zip_longest(*queues) for item in items if item is not None)

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from ...analysis.statistics.units import ImageName
 from ...data.folders.path_matching import PathMatcher
 from ...data.listings import SELECTION_SETTINGS
 from ...data.locations import to_local_path
@@ -29,8 +30,6 @@ MISSING, TRAINING, UNMATCHED, AMBIGUOUS, REPEATED, CONFLICTING = (
     "conflicting",
 )
 UNSELECTED, SEVERAL_IMAGES, NO_IMAGE = -1, -2, -3
-
-ImageName = tuple[str, str]
 
 
 class NamedRows(NamedTuple):

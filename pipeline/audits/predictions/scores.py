@@ -123,7 +123,8 @@ def _find_family(cells: Mapping[str, pa.Array], class_names: Sequence[str]) -> l
         word
         for word, columns in families.items()
         if has_graded_values[word]
-        or (word != "class" and (word != "pred" or _is_one_hot(cells, columns)))
+        or word not in ("class", "pred")
+        or (word == "pred" and are_probabilities(parse_scores(cells, columns).values_NK))
     ]
     word = max(
         words,
@@ -131,10 +132,6 @@ def _find_family(cells: Mapping[str, pa.Array], class_names: Sequence[str]) -> l
         default=None,
     )
     return families[word] if word else []
-
-
-def _is_one_hot(cells: Mapping[str, pa.Array], columns: Sequence[str]) -> bool:
-    return are_probabilities(parse_scores(cells, columns).values_NK)
 
 
 def _drop_stray_scores(scores: Scores, class_names: Sequence[str]) -> Scores:

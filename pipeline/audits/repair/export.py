@@ -3,7 +3,7 @@
 import io
 import json
 from collections.abc import Iterator
-from itertools import islice
+from itertools import batched
 from typing import Any
 
 import pyarrow as pa
@@ -21,10 +21,9 @@ def export_training_images(rows: pa.Table, directory: Storage) -> tuple[list[str
     Returns:
         The location of each tar, and the number of images in all of them.
     """
-    samples = _iter_samples(rows)
     shards: list[str] = []
     n_images = 0
-    while portion := list(islice(samples, IMAGES_PER_SHARD)):
+    for portion in batched(_iter_samples(rows), IMAGES_PER_SHARD, strict=False):
         buffer = io.BytesIO()
         with webdataset.TarWriter(buffer, mtime=0) as tar:  # type: ignore[attr-defined]
             for index, sample in enumerate(portion, start=n_images):
@@ -42,9 +41,7 @@ def _iter_samples(rows: pa.Table) -> Iterator[dict[str, Any]]:
     for index in sorted(range(len(names)), key=names.__getitem__):
         shard, key = names[index]
         for image in rows["training_images"][index].as_py():
-            origin = {
-                "finding": image["finding"],
-                "edit": image["edit"],
+            origin = {name: image[name] for name in ("finding", "edit")} | {
                 "shard": shard,
                 "key": key,
             }

@@ -10,7 +10,6 @@ from ...analysis.statistics.intervals import Interval, compute_difference_interv
 from ...analysis.statistics.paired_proportions import estimate_rate_difference
 from ..findings.base.editor import UNUSED_EDITS
 from ..findings.effects.paired import MIN_PAIRS
-from ..findings.effects.wording import quote_class_name
 from ..findings.results import AnyFinding, StoredFindings
 from .cross_fitting import CrossFit
 from .features import ImageFeatures, PairFeatures
@@ -56,7 +55,7 @@ class ShortcutComparison:
 
     def assess_finding(self, finding: AnyFinding, *, is_chosen: bool) -> Assessment:
         """Measure each test. The summary has a finding that was not chosen only if it has grown."""
-        class_name = quote_class_name(self.stored.format_class(finding.target))
+        class_name = self.stored.quote_class(finding.target)
         heading = f"{finding.id}: {finding.description} as a sign of {class_name}"
         heading += "" if is_chosen else " (not chosen for the repair)"
         topics: list[Topic] = []

@@ -6,7 +6,6 @@ Without `unit_N`, the images are independent.
 
 import numpy as np
 
-from ...analysis.statistics.intervals import Interval
 from ...analysis.statistics.paired_proportions import estimate_group_rates, estimate_rate_difference
 from ...analysis.statistics.units import estimate_rate
 from .result import Measurement
@@ -17,15 +16,9 @@ def compare_rates(
 ) -> Measurement:
     """Return one rate before and after the repair, and its change."""
     before_N, after_N = hit_2N
-    n = len(before_N)
-    return Measurement(
-        name=name,
-        title=title,
-        n=n,
-        before=estimate_rate(before_N, unit_N, confidence),
-        after=estimate_rate(after_N, unit_N, confidence),
-        change=estimate_rate_difference(after_N, before_N, confidence, unit_N),
-    )
+    before, after = (estimate_rate(hit_N, unit_N, confidence) for hit_N in hit_2N)
+    change = estimate_rate_difference(after_N, before_N, confidence, unit_N)
+    return Measurement(name, title, len(before_N), before, after, change)
 
 
 def compare_groups(
@@ -37,13 +30,7 @@ def compare_groups(
     """Return the lowest and the mean accuracy of groups, which may overlap."""
     worst, mean = estimate_group_rates(hit_2N, is_member_GN, confidence, unit_N)
     n = int(is_member_GN.any(0).sum())
-
-    def measure(name: str, title: str, intervals: tuple[Interval, ...]) -> Measurement:
-        """Return one statistic of the groups before and after the repair."""
-        before, after, change = intervals
-        return Measurement(name=name, title=title, n=n, before=before, after=after, change=change)
-
     return (
-        measure("worst_group", "accuracy of the worst group", worst),
-        measure("group_mean", "mean accuracy of the groups", mean),
+        Measurement("worst_group", "accuracy of the worst group", n, *worst),
+        Measurement("group_mean", "mean accuracy of the groups", n, *mean),
     )

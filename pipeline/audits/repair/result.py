@@ -13,6 +13,7 @@ from ...analysis.report.tables import Table
 from ...analysis.report.templates import render_document
 from ...analysis.statistics.class_metrics import MetricRecord
 from ...core.storage import Storage
+from ..findings.effects.wording import format_points
 
 logger = logging.getLogger(__name__)
 
@@ -24,7 +25,7 @@ Estimate = Sequence[float]
 """A value, followed by the lower and the upper bound of its confidence interval."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Measurement:
     """A rate, such as the accuracy, on the held-out images before and after a repair.
 
@@ -48,7 +49,7 @@ class Measurement:
         """Return a sentence with both rates, and the interval of the change."""
         return (
             f"The {self.title} goes from {self.before[0]:.1%} to {self.after[0]:.1%}, by "
-            f"{_format_percent(self.change, '+')} points."
+            f"{format_points(self.change, '+')} points."
         )
 
 
@@ -79,37 +80,16 @@ class Topic:
 
     def build_blocks(self, name: str) -> Document:
         """Return the text, the examples and the table, under names that begin with `name`."""
-        pictures = [
-            row
-            for x in self.examples
-            for row in (
-                {
-                    "an edited image": x.edited,
-                    "before": f"before: {x.before}",
-                    "after": f"after: {x.after}",
-                },
-                {"the control of that image": x.control, "caption": "its control"},
-            )
-        ]
+        pictures = []
+        for edited, control, before, after in self.examples:
+            captions = {"before": f"before: {before}", "after": f"after: {after}"}
+            pictures.append({"an edited image": edited, **captions})
+            pictures.append({"the control of that image": control, "caption": "its control"})
         document = Document({f"{name}/text": Text(self.text, Output.SCREENS, heading=self.heading)})
         if pictures:
             document[f"{name}/examples"] = Pictures(lambda _: pictures, Output.PAGE)
-        document[f"{name}/rates"] = TableBlock(self.build_table(), Output.SCREENS)
+        document[f"{name}/rates"] = TableBlock(_tabulate(self.measurements), Output.SCREENS)
         return document
-
-    def build_table(self) -> Table:
-        """Return a table with one row for each measurement, in percent."""
-        rows = [
-            [
-                measurement.title,
-                str(measurement.n),
-                _format_percent(measurement.before),
-                _format_percent(measurement.after),
-                _format_percent(measurement.change, "+"),
-            ]
-            for measurement in self.measurements
-        ]
-        return Table(("rate", "images", "before, %", "after, %", "change, points"), rows)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -196,8 +176,7 @@ class RepairResult:
             if entry.name.removeprefix("field/").startswith(("accuracy", "recall"))
         ]
         rates.sort(key=lambda entry: ("recall" in entry.name, -abs(entry.change[0])))
-        topic = Topic(heading="", text="", measurements=rates[:MAX_PRINTED_RATES])
-        table = [topic.build_table().to_text()] if rates else []
+        table = [_tabulate(rates[:MAX_PRINTED_RATES]).to_text()] if rates else []
         return "\n\n".join(["\n".join(self.summary), *table])
 
     @classmethod
@@ -284,7 +263,10 @@ class RepairResult:
         )
 
 
-def _format_percent(estimate: Estimate, sign: str = "") -> str:
-    """Format a fraction and its interval as percentages, such as "14.2 [10.7, 18.6]"."""
-    value, low, high = (format(100 * number, f"{sign}z.1f") for number in estimate)
-    return f"{value} [{low}, {high}]"
+def _tabulate(rates: Sequence[Measurement]) -> Table:
+    """Return a table with one row for each measurement, in percent."""
+    rows = [
+        [x.title, str(x.n), *map(format_points, (x.before, x.after)), format_points(x.change, "+")]
+        for x in rates
+    ]
+    return Table(("rate", "images", "before, %", "after, %", "change, points"), rows)

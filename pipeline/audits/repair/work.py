@@ -89,13 +89,11 @@ class PlannedWork(StepWork):
         planned = [self.plan[index] for index in (edit.donor, edit.host) if index is not None]
         if planned and region_HW is None:
             return None
-        partners = [editor.annotate(self._read_planned(partner)) for partner in planned]
+        views = (
+            _assign_class(self.read_view(self._refs_by_name[x.record[:2]]), x) for x in planned
+        )
+        partners = list(map(editor.annotate, views))
         return RepairImages(image, mirrored_CHW, region_HW, partners, rng)
-
-    def _read_planned(self, planned: PlannedImage) -> View:
-        """Read an image of the plan, with its class as its label."""
-        ref = self._refs_by_name[planned.record.shard, planned.record.key]
-        return _assign_class(self.read_view(ref), planned)
 
 
 @dataclass(frozen=True, kw_only=True)

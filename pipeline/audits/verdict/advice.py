@@ -7,6 +7,7 @@ import math
 from collections.abc import Sequence
 
 from ...core.system.counts import format_count
+from ..findings.effects.wording import format_points
 from .measurements import Measurements
 from .remedies import MIN_GAIN, MIN_REPAIR_UNITS, Forecast, has_all_classes
 from .statements import MAX_LISTED_ENTRIES, Statement, format_repair_command
@@ -139,10 +140,8 @@ def _describe_forecast(forecast: Forecast) -> str:
 
 
 def _format_gain(forecast: Forecast) -> str:
-    gain, low, high = (
-        100 * x for x in (forecast.after - forecast.before, forecast.low, forecast.high)
-    )
-    return f"{gain:.1f} points [{low:.1f}, {high:.1f}]"
+    gain = (forecast.after - forecast.before, forecast.low, forecast.high)
+    return format_points(gain, unit=" points")
 
 
 def _format_command(verdict: Measurements, forecast: Forecast) -> str:

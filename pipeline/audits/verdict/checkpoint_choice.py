@@ -27,6 +27,7 @@ from ...core.storage import RunDir
 from ...core.system.credentials import redact_secrets
 from ...studies.base import StudySummary
 from ..findings.coverage import describe_unreached_tests
+from ..findings.effects.wording import format_points
 from .results import Verdict
 from .sentences import list_warnings, state_headline
 
@@ -63,7 +64,6 @@ class Candidate:
         assessment, images = verdict.assessment, verdict.labelled
         if (fit_images := images.drop(assessment.unfit_images)).names:
             images = fit_images
-        group_errors = [group.error_rate.value for group in verdict.failure_groups]
         class_rates = [rate.value for rate in verdict.class_accuracies.values()]
         losses = [finding.cost[0] for finding in verdict.findings]
         is_loss_known = _was_searched(verdict) and all(x.stress for x in verdict.findings)
@@ -72,7 +72,7 @@ class Candidate:
             "out": redact_secrets(verdict.out),
             "accuracy": verdict.accuracy,
             "worst_class": min(class_rates, default=None),
-            "worst_group": 1 - max(group_errors) if group_errors else None,
+            "worst_group": verdict.worst_group and 1 - verdict.worst_group.error_rate.value,
             "shortcuts": len(losses),
             "stress_loss": max(losses, default=0.0) if is_loss_known else None,
             "decision": verdict.decision,
@@ -188,8 +188,7 @@ def _format_row(record: dict[str, Any]) -> list[str]:
 
     difference = "-"
     if "difference" in record:
-        value, low, high = (100 * record[f"difference{end}"] for end in ("", "_low", "_high"))
-        difference = f"{value:+z.1f} [{low:+z.1f}, {high:+z.1f}]"
+        difference = format_points([record[f"difference{x}"] for x in ("", "_low", "_high")], "+")
     return [
         *(record["checkpoint"], format_share("balanced_accuracy"), difference),
         *(format_share("worst_class"), format_share("worst_group"), str(record["shortcuts"])),

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Literal, get_args
 
 from ...analysis.statistics.units import ImageName
-from ...core.system.counts import format_count
+from ...core.system.counts import format_count, join_words
 from ...core.system.exit_statuses import REJECTED_STATUS, UNDECIDED_STATUS
 from ...errors import UsageError
 from .checks.base import Check, CheckResult, Problem, Question, Severity
@@ -116,7 +116,7 @@ class Assessment:
         kinds = [
             x.kinds for x in self.checks if isinstance(x, ShortcutCheck) and x.name in untested
         ]
-        return " or ".join(filter(None, [", ".join(kinds[:-1]), *kinds[-1:]]))
+        return join_words(kinds, "or")
 
     def _explain_indecision(self) -> str:
         """Return a sentence on what prevents a decision, or an empty string."""

@@ -2,11 +2,11 @@
 
 import heapq
 from collections.abc import Sequence
-from itertools import chain, islice, zip_longest
+from itertools import islice
 
 from ...analysis.statistics.units import ImageName
 from ...data.shards import Shards
-from ..findings.sampling import draw_sort_key
+from ..findings.sampling import draw_sort_key, take_in_turn
 from .accuracy import Confusion
 
 
@@ -17,8 +17,7 @@ def choose_evidence_images(
 
     A larger limit keeps the images of a smaller one.
     """
-    in_turn = chain.from_iterable(zip_longest(*(confusion.images for confusion in confusions)))
-    chosen = dict.fromkeys(islice(filter(None, in_turn), limit))
+    chosen = dict.fromkeys(islice(take_in_turn(entry.images for entry in confusions), limit))
     names = ((ref.shard, ref.key) for ref in data.index())
     others = (name for name in names if name not in chosen)
     n_others = limit - len(chosen)

@@ -189,7 +189,8 @@ def find_failure_groups(
             clusters.append(split)
         for half, shortlist in zip(halves, shortlists, strict=True):
             if screened := list(half.screen(split)):
-                shortlist[:] = _keep_most_significant([*shortlist, *screened])
+                entries = [*shortlist, *screened]  # Among equal p-values, the earliest stays first.
+                shortlist[:] = heapq.nsmallest(MAX_SHORTLISTED, entries, key=lambda x: x.p_value)
 
     confirmed: list[_Candidate] = []
     for choosing, testing, shortlist in zip(halves, halves[::-1], shortlists, strict=True):
@@ -250,11 +251,6 @@ def _draw_stratified_half(images: LabelledImages) -> np.ndarray:
     unit_n = images.unit_n
     error_rate_n = np.bincount(unit_n, images.is_wrong_n)[unit_n] / np.bincount(unit_n)[unit_n]
     return images.draw_folds(2, error_rate_n) == 0
-
-
-def _keep_most_significant(candidates: Sequence[_Candidate]) -> list[_Candidate]:
-    """Return the candidates with the lowest p-values. Among equals, the earliest comes first."""
-    return heapq.nsmallest(MAX_SHORTLISTED, candidates, key=lambda candidate: candidate.p_value)
 
 
 def _drop_redundant(

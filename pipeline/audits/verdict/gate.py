@@ -30,6 +30,7 @@ from ...analysis.statistics.worst_case import add_mistakes
 from ...core.components.suggestions import suggest_names
 from ...core.system.counts import format_count
 from ...data.identities import UNSETTLED_SUBJECTS_DOUBT
+from ..findings.effects.wording import format_accuracy
 from ..similarity.leaks import TRAINING_SUBJECTS_DOUBT
 from .accuracy import LabelledImages
 from .audit_setup import THRESHOLD_DOUBT, TOP_LABEL_DOUBT, TRUE_LABELS_DOUBT
@@ -41,7 +42,6 @@ from .group_kinds import MAX_COLUMN_VALUES, format_cell, read_metadata_columns
 from .measurements import Measurements
 from .requested_images import FIRST_UNMATCHED_LABEL
 from .requirements import Minimum, read_requirements
-from .statements import format_accuracy, quote_class
 
 RequirementStatus = Literal["met", "failed", "undecided"]
 POSITIVE_CLASS_METRICS = ("precision", "recall", "f1", "average_precision")
@@ -358,4 +358,4 @@ class _MinimumTest:
     def _quote_class(self, label: int) -> str:
         if label >= FIRST_UNMATCHED_LABEL:
             return "a class of the data that the model lacks"
-        return quote_class(self.verdict, label)
+        return self.verdict.stored.quote_class(label)

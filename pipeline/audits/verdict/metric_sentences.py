@@ -1,20 +1,14 @@
 """State the metrics of a verdict, and its most common confusions."""
 
-from itertools import islice, zip_longest
+from itertools import islice
 
-from ...analysis.statistics.class_metrics import MetricRecord
 from ...analysis.statistics.classifications import NO_CLASS
 from ...core.system.counts import format_count
+from ..findings.effects.wording import format_accuracy, format_percent
+from ..findings.sampling import take_in_turn
 from .accuracy import Confusion
 from .results import Verdict
-from .statements import (
-    MAX_LISTED_CLASSES,
-    MAX_LISTED_ENTRIES,
-    Statement,
-    format_accuracy,
-    format_rate,
-    quote_class,
-)
+from .statements import MAX_LISTED_CLASSES, MAX_LISTED_ENTRIES, Statement
 
 MAX_LISTED_CONFUSIONS = 3
 
@@ -32,9 +26,7 @@ def state_metrics(verdict: Verdict) -> list[Statement]:
     if confusions:
         listed = ", ".join(_describe_confusion(verdict, entry) for entry in confusions)
         text += f" The model most often {'' if verdict.is_multi_label else 'mistakes '}{listed}."
-    # The pictures show the confusions in turn.
-    examples = zip_longest(*(confusion.images[:MAX_LISTED_ENTRIES] for confusion in confusions))
-    images = [image for images in examples for image in images if image]
+    images = list(take_in_turn(entry.images[:MAX_LISTED_ENTRIES] for entry in confusions))
     return [
         Statement(text, images=images, caption="mistakes"),
         Statement(_describe_overall(verdict)),
@@ -56,7 +48,7 @@ def _describe_overall(verdict: Verdict) -> str:
         if verdict.scored is not verdict.labelled:
             sentences.append(f"Both are from {len(verdict.scored.names):,} random images.")
     if verdict.threshold is not None:
-        subject = "A label" if verdict.is_multi_label else quote_class(verdict, 1)
+        subject = "A label" if verdict.is_multi_label else verdict.stored.quote_class(1)
         sentences.append(
             f"{subject} counts as predicted above a probability of {verdict.threshold}, but "
             "shortcuts and sufficient subsets concern the most probable class."
@@ -67,7 +59,7 @@ def _describe_overall(verdict: Verdict) -> str:
 def _describe_classes(verdict: Verdict) -> str:
     rates = verdict.class_accuracies
     listed = ", ".join(
-        f"{quote_class(verdict, label)} {format_rate(rate)} of {rate.n}"
+        f"{verdict.stored.quote_class(label)} {format_percent(rate)} of {rate.n}"
         for label, rate in islice(rates.items(), MAX_LISTED_CLASSES)
     )
     scope = (
@@ -77,29 +69,21 @@ def _describe_classes(verdict: Verdict) -> str:
 
 
 def _describe_labels(verdict: Verdict) -> str:
+    records = [record for record in verdict.metrics if record["kind"] == "class" and record["n"]]
+    records.sort(key=lambda record: (record["recall"], -record["n"]))
     listed = ", ".join(
-        f"{quote_class(verdict, record['label'])} {record['recall']:.0%} of {record['n']} ("
-        + (
-            "never predicted)"
-            if record["precision"] is None
-            else f"precision {record['precision']:.0%})"
-        )
-        for record in _sort_classes(verdict)[:MAX_LISTED_CLASSES]
+        f"{verdict.stored.quote_class(x['label'])} {x['recall']:.0%} of {x['n']} "
+        + ("(never predicted)" if x["precision"] is None else f"(precision {x['precision']:.0%})")
+        for x in records[:MAX_LISTED_CLASSES]
     )
     return f"An image is right only if each label is. The lowest recalls are: {listed}."
 
 
 def _describe_confusion(verdict: Verdict, confusion: Confusion) -> str:
-    label, prediction = (quote_class(verdict, index) for index in confusion[:2])
+    label, prediction = (verdict.stored.quote_class(index) for index in confusion[:2])
     text = f"{label} for {prediction}"
     if verdict.is_multi_label:
         text = (
             f"misses {label}" if confusion.prediction == NO_CLASS else f"wrongly adds {prediction}"
         )
     return f"{text} ({format_count(len(confusion.images), 'images')})"
-
-
-def _sort_classes(verdict: Verdict) -> list[MetricRecord]:
-    """Return the rows of the classes that some image has, the lowest recall first."""
-    records = [record for record in verdict.metrics if record["kind"] == "class" and record["n"]]
-    return sorted(records, key=lambda record: (record["recall"], -record["n"]))

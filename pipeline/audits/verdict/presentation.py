@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -27,11 +26,10 @@ from ..evidence.statistics import AuditAggregate
 from ..findings.editing.tiles import decode_tile, encode_tile
 from ..findings.results import NOT_SEARCHED, StoredFindings
 from .charts import build_chart_data, build_tracker_charts, list_mistakes
-from .checks import Example, Gallery, Picture, Problem
-from .checks.base import CheckResult
+from .checks import Problem
 from .checks.failure_groups import build_group_record
 from .next_steps import list_advice
-from .records import build_decision_record, build_tables
+from .records import build_problem_record, build_tables
 from .results import Verdict, build_verdict, count_failed_images
 from .sentences import (
     describe_pending_steps,
@@ -41,7 +39,7 @@ from .sentences import (
     state_headline,
 )
 from .statements import Statement
-from .terminal import STATUS_WORDS, format_screen, name_status
+from .terminal import format_screen, group_checks
 
 N_ILLUSTRATED_PROBLEMS = 3
 MAX_PICTURES = 5
@@ -131,7 +129,9 @@ def _build_tracker_texts(verdict: Verdict) -> dict[str, Text]:
         "requirements": verdict.assessment.requirement_status or "",
     }
     sentences = {
-        "problems": json.dumps(build_decision_record(verdict)["problems"], ensure_ascii=False),
+        "problems": json.dumps(
+            list(map(build_problem_record, verdict.problems)), ensure_ascii=False
+        ),
         "text": format_verdict(verdict),
         "warnings": "\n".join(list_warnings(verdict)),
     }
@@ -156,13 +156,12 @@ def render_verdict_html(
     With `has_links`, each example image links to its entry in the report's gallery. The charts
     need the report's scripts.
     """
+    draw = partial(_draw_image, verdict) if has_images else lambda _: None
     answers = {
         question: [
-            statement._asdict()
-            | {"pictures": _list_pictures(verdict, statement, has_links) if has_images else []}
-            for statement in statements
+            (x, _list_pictures(verdict, x, has_links) if has_images else []) for x in entries
         ]
-        for question, statements in list_answers(verdict).items()
+        for question, entries in list_answers(verdict).items()
     }
     illustrated: dict[str, Problem] = {}
     for problem in verdict.problems:
@@ -172,25 +171,21 @@ def render_verdict_html(
     chart_data = None
     if has_charts and verdict.overall:
         n_tiles = (N_FIRST_CELL_TILES if verdict.pending else N_CELL_TILES) if has_images else 0
-        chart_data = to_script_json(
-            build_chart_data(verdict, partial(_draw_image, verdict), n_tiles)
-        )
+        chart_data = to_script_json(build_chart_data(verdict, draw, n_tiles))
     return render_template(
         Path(__file__).with_name("section.html"),
         headline=state_headline(verdict),
         decision=verdict.decision,
         readiness=verdict.assessment.state_decision(),
         pending=describe_pending_steps(verdict),
-        problems=[
-            replace(problem, pictures=_draw_problem(verdict, problem) if has_images else [])
-            for problem in illustrated.values()
-        ],
+        problems=list(illustrated.values()),
         other_problems=[x for x in verdict.problems if x not in illustrated.values()],
         next_step=None if verdict.pending else list_advice(verdict)[0],
-        checks=_group_checks(verdict),
+        checks=group_checks(verdict),
         limits=verdict.assessment.state_limits(),
         chart_data=chart_data,
-        galleries=[_draw_gallery(verdict, gallery) for gallery in galleries if has_images],
+        galleries=galleries if has_images else [],
+        draw=draw,
         answers=answers,
         n_unfolded=N_UNFOLDED_STATEMENTS,
         confidence=verdict.confidence,
@@ -219,14 +214,6 @@ def build_section(
     )
 
 
-def _group_checks(verdict: Verdict) -> dict[str, list[CheckResult]]:
-    """Group the checks by the words that the terminal has for them, with the failed ones first."""
-    groups: dict[str, list[CheckResult]] = {}
-    for result in sorted(verdict.checks.values(), key=lambda x: [*STATUS_WORDS].index(x.status)):
-        groups.setdefault(name_status(result), []).append(result)
-    return groups
-
-
 def _list_pictures(
     verdict: Verdict, statement: Statement, has_links: bool = False
 ) -> list[dict[str, str]]:
@@ -242,27 +229,10 @@ def _list_pictures(
     return pictures
 
 
-def _draw_problem(verdict: Verdict, problem: Problem) -> list[Picture]:
-    """Return the pictures of a problem as data URIs, without those that cannot be read."""
-    drawn = ((_draw_source(verdict, source), caption) for source, caption in problem.pictures)
-    return [Picture(tile, caption) for tile, caption in drawn if tile]
-
-
-def _draw_gallery(verdict: Verdict, gallery: Gallery) -> Gallery:
-    """Return a gallery with data URIs, without the pictures that cannot be read."""
-    examples = [
-        Example(list(filter(None, (_draw_source(verdict, x) for x in sources))), caption)
-        for sources, caption in gallery.examples
-    ]
-    return Gallery(gallery.title, examples)
-
-
-def _draw_source(verdict: Verdict, source: str | ImageName) -> str | None:
-    return source if isinstance(source, str) else _draw_image(verdict, source)
-
-
-def _draw_image(verdict: Verdict, image: ImageName) -> str | None:
-    """Return a tile of an image of the dataset, or None if it can no longer be read."""
+def _draw_image(verdict: Verdict, image: str | ImageName) -> str | None:
+    """Return a data URI, or a tile of an image of the dataset if that can still be read."""
+    if isinstance(image, str):
+        return image
     reader = verdict.stored.image_reader
     assert reader is not None
     return encode_tile(reader.view) if reader.try_read(*image) else None

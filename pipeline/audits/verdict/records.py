@@ -60,7 +60,14 @@ def build_json(verdict: Verdict) -> dict[str, Any]:
         "images": verdict.n_images,
         "confidence": verdict.confidence,
         "headline": state_headline(verdict),
-        **build_decision_record(verdict),
+        "decision": verdict.decision,
+        "decision_text": assessment.state_decision(),
+        "problems": list(map(build_problem_record, verdict.problems)),
+        "checks": {
+            name: {key: getattr(result, key) for key in ("title", "status", "reason", "could_miss")}
+            for name, result in verdict.checks.items()
+        },
+        "requirements": [result._asdict() for result in assessment.requirements],
         "text": format_verdict(verdict),
         **name_rate_columns("accuracy", verdict.overall),
         "balanced_accuracy": verdict.balanced_accuracy,
@@ -98,22 +105,8 @@ def build_json(verdict: Verdict) -> dict[str, Any]:
     return content
 
 
-def build_decision_record(verdict: Verdict) -> dict[str, Any]:
-    """Return the keys on which a program can act, for verdict.json and for trackers."""
-    assessment = verdict.assessment
-    return {
-        "decision": verdict.decision,
-        "decision_text": assessment.state_decision(),
-        "problems": list(map(_build_problem_record, verdict.problems)),
-        "checks": {
-            name: {key: getattr(result, key) for key in ("title", "status", "reason", "could_miss")}
-            for name, result in verdict.checks.items()
-        },
-        "requirements": [result._asdict() for result in assessment.requirements],
-    }
-
-
-def _build_problem_record(problem: Problem) -> dict[str, Any]:
+def build_problem_record(problem: Problem) -> dict[str, Any]:
+    """Return a problem as verdict.json and trackers have it."""
     record = {
         name: getattr(problem, name) for name in ("check", "question", "severity", "title", "text")
     }
@@ -127,14 +120,7 @@ def build_tables(verdict: Verdict) -> dict[str, Table]:
     tables = {
         "accuracy": Table(
             ["class", "images", "accuracy"],
-            [
-                [
-                    record["class"],
-                    str(record["accuracy_n"]),
-                    format_interval(record, "accuracy", ".3f"),
-                ]
-                for record in classes
-            ],
+            [[x["class"], str(x["accuracy_n"]), format_interval(x, "accuracy")] for x in classes],
             "The accuracy of each class",
             classes,
         ),

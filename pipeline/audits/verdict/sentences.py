@@ -3,11 +3,12 @@
 from typing import get_args
 
 from ...core.system.counts import format_count
+from ..findings.effects.wording import format_accuracy
 from .checks.base import Section
 from .metric_sentences import state_metrics
 from .next_steps import list_advice
 from .results import Verdict
-from .statements import Statement, format_accuracy, format_statement
+from .statements import Statement, format_statement
 
 MAX_HEADLINE_PROBLEMS = 2
 

@@ -5,12 +5,9 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ...analysis.report.tables import wrap_text
-from ...analysis.statistics.intervals import Interval
 from ...analysis.statistics.units import ImageName
 from ...core.system.credentials import redact_secrets
-from ..findings.effects.wording import format_percent, quote_class_name
 from ..findings.results import AnyFinding
-from .accuracy import RateEstimate
 from .measurements import Measurements
 
 MAX_LISTED_CLASSES = 5
@@ -60,18 +57,3 @@ def truncate_statements(statements: list[Statement], file_name: str) -> list[Sta
     if n_more := len(statements[MAX_LISTED_ENTRIES:]):
         return [*statements[:MAX_LISTED_ENTRIES], Statement(f"{file_name} lists {n_more} more.")]
     return statements
-
-
-def quote_class(verdict: Measurements, index: int) -> str:
-    """Return the name of a class in quotes."""
-    return quote_class_name(verdict.stored.format_class(index))
-
-
-def format_rate(rate: RateEstimate) -> str:
-    """Return a rate with its interval, as in "42% [29, 56]"."""
-    return format_percent(Interval(rate.value, rate.low, rate.high))
-
-
-def format_accuracy(rate: RateEstimate | Interval) -> str:
-    """Return a rate with one decimal, as in "92.0% [85.0, 95.9]"."""
-    return f"{rate.value:.1%} [{100 * rate.low:.1f}, {100 * rate.high:.1f}]"

@@ -220,25 +220,23 @@ class AuditSteps:
             image_reader=search.reader,
             units=search.units,
         )
-        plugins = self.settings["plugins"]
-        options = AggregationOptions(confidence=search.options.confidence, plugins=plugins)
-        run = search.runner.run
-        verdict = build_verdict(
-            run.out, search.evidence, stored, options, count_failed_images(run, stored), self.setup
-        )
         steps = self.list_steps()[len(FIRST_STEPS) : -len(LAST_STEPS)]
-        self.on_first_answer(replace(verdict, pending=[step.title for step in steps if step.title]))
+        self._announce(search, stored, [step.title for step in steps if step.title])
 
     def _give_provisional_verdict(self, search: Search) -> None:
-        run = search.runner.run
-        options = AggregationOptions(
-            confidence=search.options.confidence, plugins=self.settings["plugins"]
-        )
-        stored = load_findings(run, options)
+        stored = load_findings(search.runner.run, self._build_options(search))
         if len(stored.evidence):
-            n_failed = count_failed_images(run, stored)
-            verdict = build_verdict(run.out, stored.evidence, stored, options, n_failed, self.setup)
-            self.on_first_answer(replace(verdict, pending=["copies of training images"]))
+            self._announce(search, stored, ["copies of training images"])
+
+    def _announce(self, search: Search, stored: StoredFindings, pending: Sequence[str]) -> None:
+        run, options = search.runner.run, self._build_options(search)
+        n_failed = count_failed_images(run, stored)
+        verdict = build_verdict(run.out, stored.evidence, stored, options, n_failed, self.setup)
+        self.on_first_answer(replace(verdict, pending=pending))
+
+    def _build_options(self, search: Search) -> AggregationOptions:
+        plugins = self.settings["plugins"]
+        return AggregationOptions(confidence=search.options.confidence, plugins=plugins)
 
     def _search_leaks(self, search: Search) -> None:
         self.record_leaks(search.runner.stage)

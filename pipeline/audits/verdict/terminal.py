@@ -6,22 +6,23 @@ from itertools import islice
 from ...analysis.report.tables import format_text_table, wrap_text
 from ...core.system.counts import format_count
 from ..findings.coverage import describe_untested_contexts
-from .checks.base import CheckResult, Problem, Status
+from ..findings.effects.wording import format_percent
+from .checks.base import CheckResult, Problem
 from .checks.shortcuts import advise_on_budget
 from .next_steps import list_advice
 from .results import Verdict
 from .sentences import describe_pending_steps, state_headline
-from .statements import format_rate, format_statement
+from .statements import format_statement
 
 MAX_PROBLEMS = 5
 MAX_CLASSES = 6
 MAX_FINDING_IDS = 8
 MAX_STEPS = 3
-INCONCLUSIVE = "Inconclusive"
 FINDING_LEGEND = "An ID begins with the shortcut's kind and the index of its class."
-STATUS_WORDS: dict[Status, str] = {
+STATUS_WORDS = {
     "failed": "Failed",
     "not_tested": "Not tested",
+    "inconclusive": "Inconclusive",
     "passed": "Passed",
 }
 
@@ -78,7 +79,7 @@ def _format_problems(problems: Sequence[Problem]) -> list[str]:
 def _format_classes(verdict: Verdict) -> str:
     rates = verdict.class_accuracies
     rows = [
-        [verdict.name_class(label), str(rate.n), format_rate(rate)]
+        [verdict.name_class(label), str(rate.n), format_percent(rate)]
         for label, rate in islice(rates.items(), MAX_CLASSES)
     ]
     heading = "class" if len(rows) == len(rates) else f"{len(rows)} worst of {len(rates):,} classes"
@@ -88,15 +89,25 @@ def _format_classes(verdict: Verdict) -> str:
 def name_status(result: CheckResult) -> str:
     """Return the word for a check's status. A check with tests but no answer is inconclusive."""
     is_measured = result.status == "not_tested" and (result.problems or result.is_partly_tested)
-    return INCONCLUSIVE if is_measured else STATUS_WORDS[result.status]
+    return STATUS_WORDS["inconclusive" if is_measured else result.status]
+
+
+def group_checks(verdict: Verdict) -> dict[str, list[CheckResult]]:
+    """Group the checks by the word for their status, with the failed checks first."""
+    groups: dict[str, list[CheckResult]] = {word: [] for word in STATUS_WORDS.values()}
+    for result in verdict.checks.values():
+        groups[name_status(result)].append(result)
+    return {word: results for word, results in groups.items() if results}
 
 
 def _format_checks(verdict: Verdict) -> list[str]:
-    titles: dict[str, list[str]] = {word: [] for word in (*STATUS_WORDS.values(), INCONCLUSIVE)}
-    for result in verdict.checks.values():
-        remark = " (with a note)" if result.status == "passed" and result.problems else ""
-        titles[name_status(result)].append(result.title + remark)
-    lines = [wrap_text(f"{word}: {', '.join(titles[word])}.") for word in titles if titles[word]]
+    lines = []
+    for word, results in group_checks(verdict).items():
+        titles = (
+            x.title + " (with a note)" * (x.status == "passed" and bool(x.problems))
+            for x in results
+        )
+        lines.append(wrap_text(f"{word}: {', '.join(titles)}."))
     if limits := verdict.assessment.state_limits():
         lines.append(wrap_text(limits))
     stored = verdict.stored

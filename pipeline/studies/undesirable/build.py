@@ -20,17 +20,11 @@ from .work import MasksWork
 
 
 @dataclass(frozen=True, kw_only=True)
-class _ControlOptions:
-    """The settings of the controls. conf/undesirable.yaml describes them."""
+class _MaskOptions:
+    """The settings of the study that are not components. conf/undesirable.yaml describes them."""
 
     controls: Sequence[str]
     greedy_grid: int
-
-
-@dataclass(frozen=True, kw_only=True)
-class _MaskOptions(_ControlOptions):
-    """The settings of the study that are not components. conf/undesirable.yaml describes them."""
-
     trials: int
     target: str
 
@@ -52,6 +46,11 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
             )
     # Every row stores how its mask changes the logits.
     shared_identity |= BEFORE_SOFTMAX if model.skips_softmax else {}
+    shared_identity |= {"controls": sorted(options.controls), "greedy_grid": options.greedy_grid}
+    fingerprints = {
+        name: compute_fingerprint(shared_identity | {"method": describe_component(variant)})
+        for name, variant in variants.items()
+    }
     return MasksWork(
         data=data,
         model=model,
@@ -59,25 +58,7 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
         trials=options.trials,
         controls=options.controls,
         greedy_grid=options.greedy_grid,
-        fingerprints=compute_mask_fingerprints(shared_identity, settings, variants),
+        fingerprints=fingerprints,
         target=resolve_target(options.target, classes.names),
         classes=classes,
     )
-
-
-def compute_mask_fingerprints(
-    shared_identity: Mapping[str, Any],
-    settings: Mapping[str, Any],
-    variants: Mapping[str, Any],
-) -> dict[str, str]:
-    """Compute the fingerprint of each variant's rows."""
-    options = read_options(_ControlOptions, settings)
-    identity = {
-        **shared_identity,
-        "controls": sorted(options.controls),
-        "greedy_grid": options.greedy_grid,
-    }
-    return {
-        name: compute_fingerprint(identity | {"method": describe_component(variant)})
-        for name, variant in variants.items()
-    }

@@ -18,13 +18,13 @@ def compute_residual(logits_K: Tensor, target: int) -> float:
     return float((others_K.logsumexp(0) - logits_K.logsumexp(0)).exp())
 
 
-def compute_phi(before: float, after: float) -> float:
+def compute_phi(before: float | np.ndarray, after: float | np.ndarray) -> np.ndarray:
     """Compute the percentage of the residual that a mask removes (eq. 8 of the paper).
 
     The residual is 1 minus the probability of the target class. The result is negative if the mask
     lowers the probability, and NaN if `before` is 0.
     """
-    return 100 * (before - after) / before if before else float("nan")
+    return 100 * (before - after) / np.where(before, before, np.nan)
 
 
 def measure_mask(
@@ -58,7 +58,7 @@ def measure_mask(
     }
     row |= _measure_logits(result.original_logits_BK[0].double(), label, target, "before")
     row |= _measure_logits(logits_after_K, label, target, "after")
-    row["phi"] = compute_phi(row["residual_before"], row["residual_after"])
+    row["phi"] = float(compute_phi(row["residual_before"], row["residual_after"]))
     return row
 
 

@@ -12,12 +12,14 @@ import torch
 from ...analysis.report import GroupName
 from ...analysis.statistics import IMAGE_COLUMNS, Band, compute_bootstrap_intervals, group_rows
 from ...analysis.statistics.attributes import select_subset
+from ...analysis.statistics.units import list_image_names
 from ...attribution.methods.undesirable import Undesirable
 from ...core.components.limits import MASK_CONTROLS
 from ...core.storage import RunDir
 from ..base import AggregationOptions
 from ..base.titles import build_group_names
 from .bootstrap_columns import BootstrapColumns
+from .measurements import compute_phi
 from .rows import BLUR_THRESHOLD, BLUR_THRESHOLDS
 
 MIN_RESIDUAL = 1e-4
@@ -29,6 +31,8 @@ LOSS_TOLERANCE = 1e-4
 mask of ones with rounding errors."""
 BASE_METHOD = "undesirable_base"
 """The method with which the consistency of the other methods' trials is compared."""
+MEAN_COLUMNS = ("undesirable", "undesirable_normalised", "area")
+MEAN_COLUMNS += ("probability_before", "probability_after")
 SIMILARITY_COLUMNS = ("iou", "pearson")
 SIMILARITY_SIDE_PIXELS = 224
 ABOVE_BASE_COLUMNS = (
@@ -103,9 +107,7 @@ class _MethodStatistics:
         self.name = name
         self.options = options
         self.rows = rows.filter(pc.equal(rows["status"], "ok"))
-        row_images = list(
-            zip(self.rows["shard"].to_pylist(), self.rows["key"].to_pylist(), strict=True)
-        )
+        row_images = list_image_names(self.rows)
         self.image_indices = {image: index for index, image in enumerate(dict.fromkeys(row_images))}
         self.image_of_row = np.array([self.image_indices[image] for image in row_images], dtype=int)
         self.n_images = len(self.image_indices)
@@ -127,9 +129,7 @@ class _MethodStatistics:
         columns = self._create_columns()
         self._add_phi(columns)
         self._add_phi_by_probability(columns)
-        for name in ("undesirable", "undesirable_normalised", "area"):
-            columns.add_mean(name, self._read_per_image(name))
-        for name in ("probability_before", "probability_after"):
+        for name in MEAN_COLUMNS:
             columns.add_mean(name, self._read_per_image(name))
         self._add_logit_drifts(columns)
         self._add_optimisation_outcomes(columns)
@@ -183,7 +183,7 @@ class _MethodStatistics:
         """Add several estimates of phi for the optimised masks, and phi for each control."""
         before_n = self._read_per_image("residual_before")
         after_n = self._read_per_image("residual_after")
-        phi_n = compute_phi_per_image(before_n, after_n)
+        phi_n = compute_phi(before_n, after_n)
         unsaturated_n = before_n >= MIN_RESIDUAL
         self.summary["saturated"] = int((~unsaturated_n).sum())
         self.summary["flat"] = int((before_n * (1 - before_n) < MIN_PROBABILITY_SLOPE).sum())
@@ -191,11 +191,11 @@ class _MethodStatistics:
         columns.add_mean("phi", phi_n, unsaturated_n)
         columns.add_median("phi_median", phi_n)
         columns.add_ratio("phi_ratio", 100 * (before_n - after_n), before_n)
-        best_phi_n = compute_phi_per_image(before_n, self._read_per_image("residual_best"))
+        best_phi_n = compute_phi(before_n, self._read_per_image("residual_best"))
         columns.add_mean("phi_best", best_phi_n, unsaturated_n)
         for control in MASK_CONTROLS:
             control_residual_n = self._read_per_image(f"residual_{control}")
-            control_phi_n = compute_phi_per_image(before_n, control_residual_n)
+            control_phi_n = compute_phi(before_n, control_residual_n)
             has_control_n = np.isfinite(control_residual_n)
             included_n = unsaturated_n & has_control_n
             columns.add_mean(f"phi_{control}", control_phi_n, included_n)
@@ -206,7 +206,7 @@ class _MethodStatistics:
     def _add_phi_by_probability(self, columns: BootstrapColumns) -> None:
         """Add the mean phi of the unsaturated images in each of `PROBABILITY_BINS`."""
         before_n = self._read_per_image("residual_before")
-        phi_n = compute_phi_per_image(before_n, self._read_per_image("residual_after"))
+        phi_n = compute_phi(before_n, self._read_per_image("residual_after"))
         percent_n = 100 * (1 - before_n)
         for low, high in PROBABILITY_BINS:
             in_bin_n = (percent_n >= low) & ((percent_n < high) | (high == 100))
@@ -270,16 +270,6 @@ class _MethodStatistics:
             confidence=self.options.confidence,
         )
         return Band(mean_G=fractions_nG.mean(0), low_G=low_G.clip(0, 1), high_G=high_G.clip(0, 1))
-
-
-def compute_phi_per_image(before_n: np.ndarray, after_n: np.ndarray) -> np.ndarray:
-    """Compute the percentage of each image's residual that a mask removes.
-
-    The residual is 1 minus the probability of the target class. The result is NaN where there was
-    no residual.
-    """
-    with np.errstate(invalid="ignore", divide="ignore"):
-        return np.where(before_n > 0, 100 * (before_n - after_n) / before_n, np.nan)
 
 
 def measure_mask_similarity(masks_Tc: np.ndarray, *, side: int) -> tuple[float, float]:

@@ -88,7 +88,7 @@ class StepRunner:
         self, step: str, images: Iterable[Sequence[Any]], step_file: str | None, **overrides: Any
     ) -> None:
         """Run a step of the shortcut search on the listed images, given as (shard, key, ...)."""
-        dataset = self._inputs.select_images(self.settings["dataset"], images)
+        dataset = self.inputs.select_images(self.settings["dataset"], images)
         self.run_on_dataset(step, step_file=step_file, dataset=dataset, **overrides)
 
     def run_on_groups(
@@ -114,19 +114,15 @@ class StepRunner:
         images = [
             image for group in groups for image in (*group["tried"], *group.get("mistakes", ()))
         ]
-        return self.write_step_file(
-            groups=[{**group, "members": None} for group in groups],
-            others=pool,
-            images=self._inputs.write_key_list([*pool, *images]),
-            **values,
-        )
-
-    def write_step_file(self, **values: Any) -> str:
-        """Write the input of a step, and return its path in the run directory."""
-        return self._inputs.write_json(values)
+        plan: dict[str, Any] = {
+            "groups": [{**group, "members": None} for group in groups],
+            "others": pool,
+        }
+        plan["images"] = self.inputs.write_key_list([*pool, *images])
+        return self.inputs.write_json(plan | values)
 
     @property
-    def _inputs(self) -> StepInputs:
+    def inputs(self) -> StepInputs:
         """The writer of the steps' input files in the run directory."""
         return StepInputs(self.run, "findings")
 

@@ -1,11 +1,11 @@
 """Choose the classes whose concepts and context are tested, and a random sample of their images."""
 
-from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Mapping, Sequence
+from operator import attrgetter
 
 from ..effects.paired import MIN_PAIRS
 from ..rows import Group, ImageRecord
-from ..sampling import build_pool, has_context, select_others
+from ..sampling import build_pool, group_by_class, has_context, select_others
 
 MIN_CONCEPT_IMAGES = 12
 """A class needs this many images: half to choose its concepts, and half to test them."""
@@ -20,7 +20,7 @@ def plan_concept_classes(shuffled: Sequence[ImageRecord]) -> list[Group]:
     Each class gets a dictionary with a sample of its images under `tried`. Its concepts are fitted
     on the first half of that sample.
     """
-    groups = _group_by_class(((image.prediction, image) for image in shuffled), MIN_CONCEPT_IMAGES)
+    groups = _plan_classes(group_by_class(shuffled, attrgetter("prediction")), MIN_CONCEPT_IMAGES)
     return [
         group
         for group in groups
@@ -37,8 +37,8 @@ def plan_context_classes(shuffled: Sequence[ImageRecord]) -> list[Group]:
     images = [image for image in shuffled if has_context(image)]
     return [
         group
-        for group in _group_by_class(
-            ((image.own_class, image) for image in images), MIN_CONTEXT_IMAGES
+        for group in _plan_classes(
+            group_by_class(images, attrgetter("own_class")), MIN_CONTEXT_IMAGES
         )
         if any(image.prediction == group["predicted"] for image in group["tried"])
         if len(select_others(images, group["predicted"], MIN_PAIRS)) == MIN_PAIRS
@@ -61,14 +61,8 @@ def build_donor_pool(shuffled: Sequence[ImageRecord], groups: Sequence[Group]) -
     return [image for image in shuffled if image in selected]
 
 
-def _group_by_class(images: Iterable[tuple[int, ImageRecord]], min_images: int) -> list[Group]:
-    """Group images by class, and describe each class with at least `min_images` in a dictionary.
-
-    The dictionary holds the class, its number of images and its first `MAX_CLASS_IMAGES` images.
-    """
-    images_by_class = defaultdict[int, list[ImageRecord]](list)
-    for target, image in images:
-        images_by_class[target].append(image)
+def _plan_classes(images_by_class: Mapping[int, list[ImageRecord]], min_images: int) -> list[Group]:
+    """Describe each class that has at least `min_images` images, with a sample of them."""
     return [
         {
             "name": str(target),

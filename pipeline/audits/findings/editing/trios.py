@@ -3,10 +3,11 @@
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import islice
+from operator import attrgetter
 from typing import NamedTuple
 
 from ..rows import ImageRecord
-from ..sampling import has_context
+from ..sampling import group_by_class, has_context
 
 
 class Trio[Member](NamedTuple):
@@ -36,9 +37,7 @@ class TrioPlanner:
             self.images = list(filter(has_context, shuffled))
         else:
             self.images = [image._replace(object_share=None) for image in shuffled]
-        self.by_class = defaultdict[int, list[ImageRecord]](list)
-        for image in self.images:
-            self.by_class[image.own_class].append(image)
+        self.by_class = group_by_class(self.images, attrgetter("own_class"))
 
     def list_others(self, target: int, limit: int) -> list[ImageRecord]:
         """Return up to `limit` images, in random order, that are not of the class `target`."""

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 from ....analysis.statistics.intervals import Interval
 from ....core.system.counts import format_count
@@ -49,13 +50,19 @@ def quote_class_name(name: str) -> str:
     return "“" + re.sub(r" \(\d+\)$", "", name) + "”"
 
 
-def format_percent(interval: Interval, sign: str = "") -> str:
-    """Format a fraction with its interval, as in "42% [29, 56]".
+def format_percent(
+    interval: Sequence[float], sign: str = "", *, decimals: int = 0, unit: str = "%"
+) -> str:
+    """Format a fraction and the two bounds that follow it, as in "42% [29, 56]".
 
     Pass `sign="+"` for a difference.
     """
-    value, low, high = (f"{100 * number:{sign}z.0f}" for number in interval)
-    return f"{value}% [{low}, {high}]"
+    value, low, high = (f"{100 * number:{sign}z.{decimals}f}" for number in interval[:3])
+    return f"{value}{unit} [{low}, {high}]"
+
+
+format_accuracy = partial(format_percent, decimals=1)
+format_points = partial(format_percent, decimals=1, unit="")
 
 
 def format_log_odds(interval: Interval) -> str:

@@ -1,9 +1,10 @@
 """Run the steps that locate objects, and decide for which classes the boxes can be trusted."""
 
 import logging
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Any
 
 from ....core.system.error_messages import end_sentence
@@ -16,7 +17,7 @@ from ..networks.features import DEFAULT_ENCODER, load_encoder
 from ..networks.image_text import Network, count_excess_tokens, load_network
 from ..options import FindingsOptions, name_option
 from ..rows import Group, ImageRecord, format_image_id
-from ..sampling import MAX_OBJECT_SHARE
+from ..sampling import MAX_OBJECT_SHARE, group_by_class
 from ..stress import MAX_EXAMINED_MISTAKES
 from .phrases import N_CHECKED_IMAGES, convert_to_phrase, names_an_object
 
@@ -63,7 +64,7 @@ class ObjectSearch:
         self, shuffled: Sequence[ImageRecord], class_names: Sequence[str], image_side: float
     ) -> None:
         """Detect the objects in a random sample of each class, with its name as the prompt."""
-        samples = _sample_classes(shuffled, MAX_LOCATED_IMAGES)
+        samples = group_by_class(shuffled, attrgetter("label"), MAX_LOCATED_IMAGES)
         self.located["problem"] = self._find_general_problem(bool(samples), image_side)
         if self.located["problem"]:
             return
@@ -113,8 +114,8 @@ class ObjectSearch:
     ) -> list[Group]:
         """Choose sampled and misclassified images to segment, for classes with too few boxes."""
         n_testable = self._count_testable()
-        samples = _sample_classes(shuffled, MAX_CLASS_IMAGES)
-        wrong = _sample_classes(mistakes, MAX_EXAMINED_MISTAKES)
+        samples = group_by_class(shuffled, attrgetter("label"), MAX_CLASS_IMAGES)
+        wrong = group_by_class(mistakes, attrgetter("label"), MAX_EXAMINED_MISTAKES)
         return [
             {
                 "name": str(label),
@@ -319,7 +320,9 @@ class ObjectSearch:
         """
         if not images:
             return {}
-        step_file = self.runner.write_step_file(detector=self.options.detector, phrases=phrases)
+        step_file = self.runner.inputs.write_json(
+            {"detector": self.options.detector, "phrases": phrases}
+        )
         self._run_step(step, images, step_file)
         columns = ["shard", "key", "label", "boxes", "object_share"]
         rows = self.runner.read_rows(step).select(columns).drop_null().to_pylist()
@@ -333,17 +336,6 @@ class ObjectSearch:
             for row in sorted(rows, key=lambda row: (row["shard"], row["key"]))
             if (row["shard"], row["key"]) in wanted
         }
-
-
-def _sample_classes(
-    shuffled: Sequence[ImageRecord], limit: int
-) -> defaultdict[int, list[ImageRecord]]:
-    """Group shuffled images by label, and keep at most `limit` images of each label."""
-    samples = defaultdict[int, list[ImageRecord]](list)
-    for image in shuffled:
-        if image.label is not None and len(samples[image.label]) < limit:
-            samples[image.label].append(image)
-    return samples
 
 
 def attach_objects(

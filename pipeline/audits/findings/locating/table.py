@@ -17,13 +17,11 @@ HASH_FILE = "findings/located_boxes.sha256"
 
 def save_box_table(run: Storage, located: Mapping[str, Any], class_names: Sequence[str]) -> None:
     """Write the detected object boxes to a CSV file, unless the user has edited that file."""
-    records = [
-        dict(
-            zip(COLUMNS, [_get_key(image), _get_class_name(entry, class_names), *box], strict=True)
-        )
-        for image, entry in sorted({**located["objects"], **located["mistakes"]}.items())
-        for box in entry["boxes"]
-    ]
+    records = []
+    for image_id, entry in sorted({**located["objects"], **located["mistakes"]}.items()):
+        key, label = image_id.partition("\t")[2], int(entry["label"])
+        name = class_names[label] if label < len(class_names) else str(label)
+        records += [dict(zip(COLUMNS, [key, name, *box], strict=True)) for box in entry["boxes"]]
     table = run.location(BOXES_FILE)
     existing, written_hash = map(read_optional_file, (table, run.location(HASH_FILE)))
     if existing is not None and _hash_content(existing) != written_hash:
@@ -36,17 +34,6 @@ def save_box_table(run: Storage, located: Mapping[str, Any], class_names: Sequen
         run.write(run.path(HASH_FILE), _hash_content(content))
     elif existing is not None:
         run.remove(run.path(BOXES_FILE))
-
-
-def _get_key(image_id: str) -> str:
-    """Return the key from an image ID "<shard><tab><key>", for the CSV file's path column."""
-    return image_id.partition("\t")[2]
-
-
-def _get_class_name(entry: Mapping[str, Any], class_names: Sequence[str]) -> str:
-    """Return the name of an object's class, or else its index."""
-    label = int(entry["label"])
-    return class_names[label] if label < len(class_names) else str(label)
 
 
 def _hash_content(content: bytes) -> bytes:

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from itertools import chain, islice, zip_longest
+from itertools import islice
 from typing import Any
 
 import numpy as np
@@ -21,7 +21,7 @@ from ..image_rows import read_step_rows
 from ..manifest import get_located
 from ..results import StoredFindings
 from ..row_views import LocatingRow
-from ..sampling import draw_sort_key
+from ..sampling import draw_sort_key, take_in_turn
 from ..shortcut import Row, Shortcut
 
 MAX_TILES = 16
@@ -129,5 +129,5 @@ def _sample_rows(stored: StoredFindings) -> list[tuple[int, dict[str, Any]]]:
     for target in sorted(rows_by_class, key=lambda target: (target not in urgent, target)):
         rows = sorted(rows_by_class[target], key=lambda row: draw_sort_key(None, "", row["key"]))
         queues.append([(target, row) for row in rows if row["object_share"] is not None])
-    chosen = islice(filter(None, chain.from_iterable(zip_longest(*queues))), MAX_TILES)
+    chosen = islice(take_in_turn(queues), MAX_TILES)
     return sorted(chosen, key=lambda entry: entry[0])

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from copy import deepcopy
 from functools import cached_property, partial
 from itertools import chain
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -62,6 +63,7 @@ from ..rows import (
 from ..sampling import (
     build_pool,
     find_stray_classes,
+    group_by_class,
     select_independent,
     shuffle_images,
 )
@@ -540,11 +542,9 @@ class Search:
 
     def _sample_mistakes(self, targets: set[int]) -> defaultdict[int, list[ImageRecord]]:
         """Sample the false positives of each target class, and locate their objects if needed."""
-        mistakes = defaultdict[int, list[ImageRecord]](list)
         wrong = [image for image in self._mistakes if image.prediction in targets]
-        for image in attach_objects(wrong, self._located["objects"]):
-            if len(mistakes[image.prediction]) < MAX_EXAMINED_MISTAKES:
-                mistakes[image.prediction].append(image)
+        wrong = attach_objects(wrong, self._located["objects"])
+        mistakes = group_by_class(wrong, attrgetter("prediction"), MAX_EXAMINED_MISTAKES)
         if self._located["objects"]:
             self._object_search.locate_mistakes(list(chain.from_iterable(mistakes.values())))
             for target, images in mistakes.items():

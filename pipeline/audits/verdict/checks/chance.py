@@ -1,7 +1,8 @@
 """Check that the model is better than guessing."""
 
+from ...findings.effects.wording import format_accuracy
 from ..measurements import Measurements
-from ..statements import Statement, format_accuracy
+from ..statements import Statement
 from .base import Check, CheckResult, Problem
 from .needs import needs_several_classes
 

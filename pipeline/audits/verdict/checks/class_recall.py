@@ -8,7 +8,7 @@ from ....analysis.statistics.units import estimate_rate
 from ....core.system.counts import format_count
 from ..advice import advise_on_threshold
 from ..measurements import Measurements
-from ..statements import Statement, quote_class
+from ..statements import Statement
 from .base import Check, CheckResult, Problem
 from .needs import needs_labels
 from .pictures import show_misses
@@ -79,7 +79,7 @@ def _describe_weak_classes(
 ) -> Problem:
     """Present some classes by the first of them, which has the most missed images."""
     first, n_others = records[0], len(records) - 1
-    name, n_found = quote_class(verdict, first["label"]), round(first["recall"] * first["n"])
+    name, n_found = verdict.stored.quote_class(first["label"]), round(first["recall"] * first["n"])
     others = f" and {format_count(n_others, 'other classes')}" if n_others else ""
     text = (
         f"It finds {f'only {n_found}' if n_found else 'none'} of the {first['n']} images of {name}"

@@ -7,11 +7,12 @@ from typing import Any
 import numpy as np
 
 from ....core.system.counts import format_count
+from ...findings.effects.wording import format_percent
 from ..accuracy import name_rate_columns
 from ..failure_groups import FailureGroup, count_detectable_mistakes
 from ..measurements import Measurements
 from ..shortcut_splits import list_directed_findings
-from ..statements import Statement, format_rate, truncate_statements
+from ..statements import Statement, truncate_statements
 from .base import Check, CheckResult, Problem
 from .needs import needs_descriptions
 from .pictures import show_mistakes
@@ -83,8 +84,8 @@ def describe_group(group: FailureGroup) -> str:
     """Return the sentence on an error slice."""
     rate, rest = group.error_rate, "classes" if group.label is None else "class"
     return (
-        f"{group.description}: {rate.n_counted} of {rate.n} are wrong, {format_rate(rate)}, "
-        f"against {format_rate(group.rest_error_rate)} for the rest of their {rest}."
+        f"{group.description}: {rate.n_counted} of {rate.n} are wrong, {format_percent(rate)}, "
+        f"against {format_percent(group.rest_error_rate)} for the rest of their {rest}."
     ) + "".join(f" {description} hold mostly the same mistakes." for description in group.merged)
 
 

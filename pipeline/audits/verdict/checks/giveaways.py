@@ -8,7 +8,7 @@ from ....core.system.counts import format_count
 from ...findings.effects.wording import format_percent
 from ..giveaways import MAX_CLASSES, MIN_CLASS_UNITS, Giveaway, list_examined_classes
 from ..measurements import Measurements
-from ..statements import Statement, quote_class, truncate_statements
+from ..statements import Statement, truncate_statements
 from .base import Check, CheckResult, Picture, Problem, Severity
 from .needs import needs_descriptions, needs_several_classes
 
@@ -165,28 +165,23 @@ def _state_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
 
 def _weigh_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
     """Weigh a property by whether it can explain the accuracy, and whether the model uses it."""
-    accuracy, chance = giveaway.balanced_accuracy.value, giveaway.chance
+    accuracy = giveaway.balanced_accuracy.value
     explains_all, can_explain = _explains_all(verdict, giveaway), _can_explain(verdict, giveaway)
     is_used = giveaway.source == "corners" and any(
         finding.kind in CORNER_SHORTCUTS for finding in verdict.findings
     )
+    stated = _state_giveaway(verdict, giveaway)
     if not can_explain and not is_used:
-        return _state_giveaway(verdict, giveaway)
+        return stated
     text = _state_measurement(giveaway)
     first_step = OTHER_SOURCE_ADVICE.format(giveaway.description)
     if giveaway.singled_out_class is not None and not explains_all:
-        text += f" It sets {quote_class(verdict, giveaway.singled_out_class)} apart."
-    pictures = [Picture(*example) for example in giveaway.examples]
+        text += f" It sets {verdict.stored.quote_class(giveaway.singled_out_class)} apart."
     if giveaway.may_be_object:
-        return Problem(
-            severity="risk",
-            title=DOUBTFUL_TITLE,
-            text=f"{text} {DOUBT}",
-            cost=accuracy - chance,
-            pictures=pictures,
-            step=Statement(
-                f"{first_step} Also check that all classes were recorded under the same conditions."
-            ),
+        step = f"{first_step} Also check that all classes were recorded under the same conditions."
+        text += f" {DOUBT}"
+        return replace(
+            stated, severity="risk", title=DOUBTFUL_TITLE, text=text, step=Statement(step)
         )
     severity: Severity = "risk"
     text += f" {MEANINGS[giveaway.source]}"
@@ -203,11 +198,5 @@ def _weigh_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
         step = f"{first_step} If it does, collect {classes} under the same conditions, and retrain."
     if giveaway.source == "column":
         step = f"Check whether {giveaway.description} restates the label."
-    return Problem(
-        severity=severity,
-        title=f"the data {'gives' if explains_all else 'partly gives'} the label away",
-        text=text,
-        cost=accuracy - chance,
-        pictures=pictures,
-        step=Statement(step),
-    )
+    title = "the data gives the label away" if explains_all else stated.title
+    return replace(stated, severity=severity, title=title, text=text, step=Statement(step))

@@ -14,7 +14,7 @@ from ...similarity.unit_split import UNIT_SPLIT_PATH
 from ..accuracy import name_rate_columns
 from ..leaks import CLEAN_LIST_PATH, MIN_BLOCKING_SHARE, Leaks
 from ..measurements import Measurements
-from ..statements import Statement, quote_class
+from ..statements import Statement
 from .base import Check, CheckResult, Example, Gallery, Picture, Problem, Severity
 
 MIN_RISKY_SHARE = 0.01
@@ -126,7 +126,7 @@ def _weigh_leak(verdict: Measurements, leaks: Leaks) -> Problem:
         severity = "blocker"
     elif n_in_class >= MIN_BLOCKING_CLASS_SHARE * class_size:
         severity, cost = "blocker", n_in_class / class_size
-        name = quote_class(verdict, label)
+        name = verdict.stored.quote_class(label)
         sentences.append(f"They include {n_in_class} of the {class_size} images of {name}.")
     if severity != "note" and verdict.overall:
         sentences.append(_describe_correction(verdict, leaks))

@@ -4,7 +4,6 @@ from collections.abc import Sequence
 
 from ....analysis.statistics.units import ImageName
 from ..measurements import Measurements
-from ..statements import quote_class
 from .base import Picture
 
 N_PICTURES = 3
@@ -16,7 +15,7 @@ def show_mistakes(verdict: Measurements, mistakes: Sequence[ImageName]) -> list[
     for image in mistakes[:N_PICTURES]:
         index = images.names.index(image)
         label, prediction = (
-            quote_class(verdict, int(class_n[index]))
+            verdict.stored.quote_class(int(class_n[index]))
             for class_n in (images.label_n, images.outcomes.prediction_n)
         )
         is_simple = not verdict.is_multi_label

@@ -8,7 +8,6 @@ import shlex
 from abc import abstractmethod
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import chain, zip_longest
 from typing import Any, ClassVar
 
 from ....core.system.counts import format_count
@@ -27,10 +26,11 @@ from ...findings.options import NO_BUDGET
 from ...findings.results import AnyFinding, StoredFindings
 from ...findings.row_views import TrialRow
 from ...findings.rows import BOXES_FILE
+from ...findings.sampling import take_in_turn
 from ...findings.swaps.edge import Edge as EdgeKind
 from ..failure_groups import FailureGroup
 from ..measurements import Measurements
-from ..statements import MAX_LISTED_ENTRIES, Statement, quote_class, truncate_statements
+from ..statements import MAX_LISTED_ENTRIES, Statement, truncate_statements
 from .base import Check, CheckResult, Picture, Problem
 from .pictures import N_PICTURES
 from .severity import Harm
@@ -225,7 +225,7 @@ class OtherShortcuts(ShortcutCheck):
 
 def describe_finding(verdict: Measurements, finding: AnyFinding) -> str:
     """Return the results of a finding's main test and stress test, and the mistakes it causes."""
-    name = quote_class(verdict, finding.target)
+    name = verdict.stored.quote_class(finding.target)
     return f"{finding.state(name)} {finding.describe_cost(name)}"
 
 
@@ -260,7 +260,7 @@ def _weigh_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Pr
     """Present the findings of one kind by the heaviest of them."""
     weighed = ((finding, _measure_harm(verdict, finding)) for finding in findings)
     worst, harm = max(weighed, key=lambda entry: (entry[1].is_blocking, entry[1].cost))
-    name = classes = quote_class(verdict, worst.target)
+    name = classes = verdict.stored.quote_class(worst.target)
     if n_others := len({finding.target for finding in findings}) - 1:
         classes += f" and {format_count(n_others, 'other classes')}"
     text = worst.state(name)
@@ -284,7 +284,7 @@ def _weigh_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Pr
         text += " That may be a true feature of the object, so look at the pictures."
     roles = ("original", "edited to mislead", "neutral edit")
     pictures = [
-        Picture(tile, f"{role}: predicted {quote_class(verdict, prediction)}")
+        Picture(tile, f"{role}: predicted {verdict.stored.quote_class(prediction)}")
         for role, (tile, prediction) in zip(roles, worst.stress_example, strict=False)
     ]
     shown = [Picture(tile, worst.wording.caption) for tile in worst.pictures]
@@ -308,8 +308,8 @@ def _state_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> St
         if n_more := len(others) - len(listed):
             listed.append(f"{n_more} more in findings.csv")
         text += f" The model also relies on {first.wording.subject} for {', '.join(listed)}."
-    tiles = chain.from_iterable(zip_longest(*(finding.pictures for finding in findings)))
-    return Statement(text, tiles=list(filter(None, tiles)), caption=first.wording.caption)
+    tiles = list(take_in_turn(finding.pictures for finding in findings))
+    return Statement(text, tiles=tiles, caption=first.wording.caption)
 
 
 def _abridge(verdict: Measurements, finding: AnyFinding) -> str:
@@ -319,7 +319,7 @@ def _abridge(verdict: Measurements, finding: AnyFinding) -> str:
         details.append(f"{accuracy.value:.0%} right under stress against {control.value:.0%}")
     if finding.impact and finding.impact.caused:
         details.append("a cause of mistakes")
-    return f"{quote_class(verdict, finding.target)} ({'; '.join(details)})"
+    return f"{verdict.stored.quote_class(finding.target)} ({'; '.join(details)})"
 
 
 def advise_on_budget(verdict: Measurements) -> list[Statement]:

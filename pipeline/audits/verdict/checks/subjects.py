@@ -7,9 +7,10 @@ from typing import Any
 from ....analysis.report.tables import Table
 from ....analysis.statistics.units import MAX_SHARE_WITHOUT_SUBJECT
 from ....core.system.counts import format_count, format_subject
+from ...findings.effects.wording import format_accuracy
 from ..leaks import MIN_BLOCKING_SHARE
 from ..measurements import Measurements
-from ..statements import Statement, format_accuracy
+from ..statements import Statement
 from ..subjects import SuspectedSubjects
 from .base import Check, CheckResult, Problem
 

@@ -8,7 +8,7 @@ from scipy.special import logit
 from ....core.system.counts import format_count
 from ..advice import advise_on_threshold
 from ..measurements import Measurements
-from ..statements import MAX_LISTED_CLASSES, Statement, quote_class
+from ..statements import MAX_LISTED_CLASSES, Statement
 from ..thresholds import MIN_CLASS_UNITS, ThresholdGain
 from .base import Check, CheckResult, Problem
 from .needs import needs_labels
@@ -68,7 +68,7 @@ def _weigh_threshold(verdict: Measurements, gain: ThresholdGain) -> Problem:
     misses = [int((is_true_m & ~side_m).sum()) for side_m in sides]
     false_alarms = [int((~is_true_m & side_m).sum()) for side_m in sides]
     before, after = gain.accuracy
-    name = quote_class(verdict, gain.label)
+    name = verdict.stored.quote_class(gain.label)
     text = (
         f"Predicting {name} above a probability of {gain.threshold} would take the accuracy from "
         f"{before:.0%} to {after:.0%}. It would miss {format_count(misses[1], 'images')} of {name} "
@@ -94,7 +94,7 @@ def _describe(verdict: Measurements, gain: ThresholdGain) -> str:
     """Return the sentences on the cross-validation of one threshold."""
     judgement = "offers a trade-off" if gain.is_trade_off else "does not suit these images"
     return (
-        f"The decision threshold {judgement}. Predicting {quote_class(verdict, gain.label)} above "
+        f"The decision threshold {judgement}. Predicting {verdict.stored.quote_class(gain.label)} above "
         f"a probability of {gain.threshold} would take "
         f"{'its' if verdict.is_multi_label else 'the'} accuracy from {gain.accuracy[0]:.1%} to "
         f"{gain.accuracy[1]:.1%}, and the balanced accuracy from {gain.balanced_accuracy[0]:.1%} "

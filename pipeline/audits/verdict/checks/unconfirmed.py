@@ -9,7 +9,6 @@ from ...findings.cues.result import MIN_REMAINING_CONTENT
 from ...findings.cues.trials import SCREENINGS
 from ...findings.row_views import TrialRow
 from ..measurements import Measurements
-from ..statements import quote_class
 from .base import CheckResult
 
 MAX_HARMLESS_FLIP_RATE = 0.25
@@ -82,9 +81,9 @@ def judge_bounds(verdict: Measurements, subject: str, bounds: Iterable[FlipBound
     largest = max(bounds)
     effect = largest.describe(subject)
     if largest.rate > MAX_HARMLESS_FLIP_RATE:
-        name = quote_class(verdict, largest.target)
+        name = verdict.stored.quote_class(largest.target)
         return CheckResult(reason=f"The tests of {name} neither confirm nor exclude {effect}.")
     if untested := verdict.class_accuracies.keys() - {bound.target for bound in bounds}:
-        name = quote_class(verdict, min(untested))
+        name = verdict.stored.quote_class(min(untested))
         return CheckResult(reason=f"The class {name} could not be tested for {subject}.")
     return CheckResult(could_miss=effect)
