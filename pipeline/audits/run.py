@@ -146,8 +146,7 @@ class _Audit:
         prints_early: bool,
     ) -> RunError | None:
         """Run the steps of the verdict. An error that still allows the evidence is returned."""
-        from .verdict.shared_work import reuse_earlier_audit
-        from .verdict.steps import AuditSteps, describe_setup
+        from .verdict.steps import AuditSteps, describe_setup, reuse_earlier_audit
 
         located = reuse_earlier_audit(earlier, self.settings, work)
         setup, identities = describe_setup(self.settings, self._parts, work, warnings)

@@ -28,8 +28,7 @@ from .cues.cures import CureWork
 from .cues.editor import CueEditor
 from .cues.trial_images import TrialImageLoader
 from .cues.trials import TrialWork
-from .first_pass.table_work import TablePassWork
-from .first_pass.work import EvidenceWork
+from .first_pass.work import EvidenceWork, TablePassWork
 from .locating.detection import DetectionWork
 from .locating.foreground import ForegroundWork
 from .locating.phrases import PhraseWork

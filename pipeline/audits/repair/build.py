@@ -16,9 +16,8 @@ from ..findings.replay import FindingReplay
 from ..findings.results import StoredFindings, load_findings
 from ..findings.rows import EVIDENCE, ImageRecord
 from .plan import Edit, PlannedImage
-from .retest_work import PredictionWork, RetestWork
 from .rows import REPAIR, ROWS_VERSION
-from .work import FeatureWork, FieldWork, TrainingImageWork
+from .work import FeatureWork, FieldWork, PredictionWork, RetestWork, TrainingImageWork
 
 
 @dataclass(frozen=True, kw_only=True)

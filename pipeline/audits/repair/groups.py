@@ -9,12 +9,12 @@ from ...errors import UsageError
 from ..verdict.accuracy import LabelledImages
 from ..verdict.group_kinds import (
     MAX_DISCRETE_NUMBERS,
+    MIN_SPLIT_IMAGES,
     format_cell,
     read_metadata_columns,
+    split_by_concepts,
 )
 from ..verdict.results import Verdict
-from ..verdict.shortcut_splits import split_by_concepts
-from ..verdict.split import MIN_SPLIT_IMAGES
 
 MIN_GROUP_IMAGES = MIN_SPLIT_IMAGES
 """The accuracy of a smaller group says too little to make it the worst group."""

@@ -1,5 +1,6 @@
-"""The work that turns one planned image into features, or into training images."""
+"""The work of each step of a repair or a retest: features, training images and predictions."""
 
+import json
 import zlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -17,14 +18,18 @@ from ...data import SampleRef
 from ...data.content import have_different_inputs
 from ...inference.game.session import EngineCoroutine
 from ...inference.players import View
-from ...models.outputs import NON_FINITE_LOGITS_MESSAGE
+from ...models.outputs import NON_FINITE_LOGITS_MESSAGE, describe_non_finite_logits
+from ...models.prediction_table import TableModel
 from ...studies.base.work import Row
 from ..findings.base.editor import UNUSED_EDITS, Pair, RepairImages
 from ..findings.base.work import StepWork
 from ..findings.editing.class_probe import ClassProbe
 from ..findings.editing.tiles import TILE_SIDE_PIXELS, encode_png
 from ..findings.first_pass.duplicates import make_thumbnail
+from ..findings.first_pass.image_properties import describe_scores
+from ..findings.first_pass.work import look_up_prediction
 from ..findings.replay import FindingReplay
+from ..findings.rows import METHOD
 from .plan import Edit, PlannedImage, get_class, has_label
 from .rows import REPAIR
 
@@ -216,3 +221,47 @@ def _encode_tiles(probe: ClassProbe, pair: Pair) -> list[str]:
     pixels_2CHW = torch.stack([pair.edited_CHW, pair.control_CHW])
     size = (TILE_SIDE_PIXELS, TILE_SIDE_PIXELS)
     return probe.encode_for_report(interpolate(pixels_2CHW, size, mode="area"))
+
+
+@dataclass(frozen=True, kw_only=True)
+class RetestWork(StepWork):
+    """The work that computes one row for a finding, and stores it under its first image."""
+
+    kind: ClassVar[RowKind] = REPAIR
+    forwards_per_row: ClassVar[int] = 128
+    has_heavy_host_steps: ClassVar[bool] = False  # Opening a replay runs the model.
+    finding_id: str
+    open_replay: Callable[[str], FindingReplay]
+
+    @cached_property
+    def expected_rows(self) -> list[tuple[str, str]]:
+        """One row, which is named after the finding."""
+        return [(METHOD, self.finding_id)]
+
+    def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
+        """Record for each pair of each test whether its two images get the finding's class."""
+        measured = yield from self.open_replay(self.finding_id).measure_pairs()
+        outcomes = {
+            test: [[pair["hit"], pair["hit_control"]] for pair in pairs]
+            for test, pairs in measured.items()
+        }
+        n_forwards = 2 * sum(map(len, measured.values()))
+        return [{"outcomes": json.dumps(outcomes), "evaluations": n_forwards, "seconds": 0.0}]
+
+
+@dataclass(frozen=True, kw_only=True)
+class PredictionWork(StepWork):
+    """The work that classifies each image."""
+
+    kind: ClassVar[RowKind] = REPAIR
+
+    def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
+        """Record the top class, and the scores of all classes."""
+        if isinstance(self.model, TableModel):
+            return [look_up_prediction(self, image)]
+        probe = ClassProbe(self.model, 0)
+        logits_1K = yield from probe.run_model(image.image_CHW[None])
+        if not logits_1K.isfinite().all():
+            raise ValueError(describe_non_finite_logits(logits_1K))
+        scores = describe_scores(self, image, logits_1K[0])
+        return [{"prediction": int(logits_1K.argmax()), **scores, **probe.cost}]

@@ -1,6 +1,6 @@
 """The verdict of an audit: how good the model is, where it fails, why, and what to do next.
 
-Apart from `steps` and `shared_work`, everything here is computed from stored rows.
+Apart from `steps`, everything here is computed from stored rows.
 
 `steps` has the order of an audit. `results` collects the `measurements`, and `decision` runs the
 `checks` on them and lets `gate` judge the requirements. `terminal`, `presentation` and `records`

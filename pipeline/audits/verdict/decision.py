@@ -5,13 +5,21 @@ from dataclasses import dataclass, replace
 from typing import Literal, get_args
 
 from ...analysis.statistics.units import ImageName
+from ...core.components import build_component
 from ...core.system.counts import format_count, join_words
 from ...core.system.exit_statuses import REJECTED_STATUS, UNDECIDED_STATUS
 from ...errors import UsageError
 from .checks.base import Check, CheckResult, Problem, Question, Severity
+from .checks.chance import Chance
+from .checks.class_recall import ClassRecall
 from .checks.failure_groups import FailureGroups
-from .checks.registry import CHECKS, build_checks
-from .checks.shortcuts import ShortcutCheck
+from .checks.giveaways import Giveaways
+from .checks.label_errors import LabelErrors
+from .checks.leaks import TrainingLeaks
+from .checks.setup import Setup
+from .checks.shortcuts import Backgrounds, Edge, Marks, OtherShortcuts, ShortcutCheck
+from .checks.subjects import Subjects
+from .checks.threshold import Threshold
 from .gate import RequirementResult, RequirementStatus, judge_requirements
 from .measurements import Measurements
 
@@ -29,6 +37,22 @@ EXIT_STATUSES: dict[Decision, int] = {
     "undecided": UNDECIDED_STATUS,
 }
 """They apply to an audit with requirements. Any other audit is a report, and has the status 0."""
+
+CHECKS: tuple[Check, ...] = (
+    Setup(),
+    TrainingLeaks(),
+    Subjects(),
+    Giveaways(),
+    LabelErrors(),
+    Chance(),
+    Threshold(),
+    ClassRecall(),
+    FailureGroups(),
+    Backgrounds(),
+    Marks(),
+    Edge(),
+    OtherShortcuts(),
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -185,3 +209,20 @@ def _rank_problem(problem: Problem) -> tuple[int, int, float, bool]:
     question = get_args(Question).index(problem.question) if problem.severity == "blocker" else 0
     is_symptom = problem.check == FailureGroups.name  # At equal cost, a cause says more.
     return get_args(Severity).index(problem.severity), question, -problem.cost, is_symptom
+
+
+def build_checks(import_paths: Sequence[str], plugins: Sequence[str]) -> list[Check]:
+    """Return the built-in checks, followed by those that the setting `checks` names."""
+    checks = list(CHECKS)
+    for path in import_paths:
+        check = build_component({"_target_": path}, "checks", plugins)
+        if (
+            not isinstance(check, Check)
+            or not hasattr(check, "name")
+            or not hasattr(check, "title")
+        ):
+            raise UsageError(f"checks: {path} must be a subclass of Check with a name and a title.")
+        if any(check.name == other.name for other in checks):
+            raise UsageError(f"checks: Another check has the name {check.name}. Rename {path}.")
+        checks.append(check)
+    return checks

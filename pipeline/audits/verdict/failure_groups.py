@@ -24,7 +24,7 @@ from ...analysis.statistics.units import ImageName
 from ...core.components import compute_fingerprint
 from ..findings.rows import FAMILYWISE_ALPHA, ID_DIGITS
 from .accuracy import LabelledImages, RateEstimate
-from .split import Split
+from .group_kinds import Split
 
 MAX_CHOICE_P = 0.05
 """A group is chosen if it has this p-value without the images of the groups chosen before it."""

@@ -9,6 +9,7 @@ import logging
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
@@ -18,10 +19,8 @@ from ...analysis.statistics.units import ImageName
 from ...data.parsing.number_parsing import is_missing_value
 from ...data.parsing.ordered_columns import format_date, parse_ordered_column
 from ...models.recorded_options import log_once
-from ..findings.results import StoredFindings
+from ..findings.results import AnyFinding, StoredFindings
 from .accuracy import LabelledImages
-from .shortcut_splits import split_by_concepts, split_by_detection
-from .split import MIN_SPLIT_IMAGES, Split, rank_members
 
 MAX_DISCRETE_NUMBERS = 8
 """A numeric column with more values is cut at quantiles, besides being split by value."""
@@ -45,6 +44,42 @@ QUALITIES = {
     "pixels": ("size", "that are small", "that are large"),
 }
 """For each column of the rows, the name of the attribute and the words for its two ends."""
+
+MIN_SPLIT_IMAGES = 8
+
+
+@dataclass(frozen=True, kw_only=True)
+class Split:
+    """A candidate error slice: the images that meet a condition on one attribute.
+
+    Attributes:
+        kind: `column`, `look`, `brightness`, `sharpness`, `size`, or the kind of a shortcut.
+        attribute: The name of the column or of the quality, or the ID of the context or concept.
+        condition: The words that follow "Images" to describe the picked images.
+        members: The indices of the picked images, the most typical first.
+        own_class: For a context or a concept, its class. The picked images of that class lack it,
+            while the picked images of other classes have it.
+        own_condition: The words for the picked images of `own_class`.
+        needs_example: Whether the key of the group's most typical image completes `condition`.
+    """
+
+    kind: str
+    attribute: str
+    condition: str
+    members: np.ndarray
+    own_class: int | None = None
+    own_condition: str = ""
+    needs_example: bool = False
+
+    def mark(self, n_images: int) -> np.ndarray:
+        """Return a boolean mask of the selected images."""
+        return np.isin(np.arange(n_images), self.members)
+
+
+def rank_members(is_member_n: np.ndarray, score_n: np.ndarray) -> np.ndarray:
+    """Return the indices of a mask, the highest score first."""
+    members = np.flatnonzero(is_member_n)
+    return members[np.argsort(-score_n[members], kind="stable")]
 
 
 def iter_splits(
@@ -162,3 +197,42 @@ def _iter_quantile_tails(
             if MIN_SPLIT_IMAGES <= is_member_n.sum() < len(known_n):
                 members = rank_members(is_member_n, sign * value_n)
                 yield f"{name} {words} {format_bound(sign * cut)}", members
+
+
+def list_directed_findings(stored: StoredFindings) -> list[AnyFinding]:
+    """Return the findings for which every image can be scored by its features."""
+    return [finding for finding in stored.findings if finding.has_direction]
+
+
+def split_by_concepts(images: LabelledImages, stored: StoredFindings) -> Iterator[Split]:
+    """Yield for each such finding the images of its class without it, and the others with it."""
+    for finding in list_directed_findings(stored):
+        score_n = finding.measure_presence(images.rows)
+        if score_n is None:
+            continue
+        unusual_n = score_n * np.where(images.label_n == finding.target, -1, 1)
+        condition, own_condition = finding.describe_presence(stored.quote_class(finding.target))
+        yield Split(
+            kind=finding.kind,
+            attribute=finding.id,
+            condition=condition,
+            members=rank_members(unusual_n > 0, unusual_n),
+            own_class=finding.target,
+            own_condition=own_condition,
+        )
+
+
+def split_by_detection(images: LabelledImages, stored: StoredFindings) -> Iterator[Split]:
+    """Yield the images in which a finding was detected, and the others, as for a column."""
+    for finding in stored.findings:
+        if not finding.present_in:
+            continue
+        has_it_n = np.array([name in finding.present_in for name in images.names], bool)
+        conditions = finding.describe_presence(stored.quote_class(finding.target))
+        for condition, side_n in zip(conditions, (has_it_n, ~has_it_n), strict=True):
+            yield Split(
+                kind=finding.kind,
+                attribute=finding.id,
+                condition=condition,
+                members=np.flatnonzero(side_n),
+            )

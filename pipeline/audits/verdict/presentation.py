@@ -28,12 +28,12 @@ from ..findings.results import NOT_SEARCHED, StoredFindings
 from .charts import build_chart_data, build_tracker_charts, list_mistakes
 from .checks import Problem
 from .checks.failure_groups import build_group_record
-from .next_steps import list_advice
 from .records import build_problem_record, build_tables
 from .results import Verdict, build_verdict, count_failed_images
 from .sentences import (
     describe_pending_steps,
     format_verdict,
+    list_advice,
     list_answers,
     list_warnings,
     state_headline,

@@ -12,9 +12,8 @@ from ...data.key_lists import format_key_list
 from .accuracy import name_rate_columns
 from .checks import Problem
 from .leaks import CLEAN_LIST_PATH
-from .next_steps import list_advice
 from .results import Verdict
-from .sentences import format_verdict, list_warnings, state_headline
+from .sentences import format_verdict, list_advice, list_warnings, state_headline
 from .statements import Statement
 
 JSON_PATH = "report/verdict.json"

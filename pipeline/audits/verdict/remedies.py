@@ -14,7 +14,7 @@ from sklearn.linear_model import LogisticRegression
 from ...analysis.statistics.biases import fit_bias_shifts
 from ...analysis.statistics.paired_proportions import estimate_group_rates
 from .accuracy import LabelledImages
-from .split import MIN_SPLIT_IMAGES
+from .group_kinds import MIN_SPLIT_IMAGES
 
 MIN_REPAIR_UNITS = 20
 """With fewer units, an interval is too unreliable to accept a repair."""

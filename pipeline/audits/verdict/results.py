@@ -23,11 +23,10 @@ from .audited_data import drop_training_rows
 from .checks import CheckResult, Problem
 from .decision import Assessment, Decision, assess
 from .failure_groups import FailureGroup, find_failure_groups
-from .group_kinds import iter_splits, list_varying_columns, split_by_look
+from .group_kinds import iter_splits, list_varying_columns, split_by_concepts, split_by_look
 from .leaks import assess_leaks
 from .measurements import Measurements
 from .requested_images import find_unjudged_images
-from .shortcut_splits import split_by_concepts
 
 
 @dataclass(frozen=True, kw_only=True)

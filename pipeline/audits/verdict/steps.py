@@ -3,11 +3,11 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Any
+from typing import Any, cast
 
 from ...analysis.statistics.units import SIBLINGS_PATH, SUBJECTS_PATH, group_images, save_groups
 from ...core.components.options import read_options
-from ...core.storage import Storage
+from ...core.storage import RunDir, Storage
 from ...core.system.credentials import redact_secrets
 from ...data import build_dataset
 from ...data.identities import NO_IDENTITY, Identities, read_identities
@@ -20,21 +20,24 @@ from ...studies.base import AggregationOptions
 from ...studies.base.work import Work
 from ...studies.base.work.class_level import fit_class_level, fit_label_column
 from ...studies.base.work.class_matching import describe_renamed_classes
+from ...studies.base.work.provenance import build_provenance
 from ..findings.base.step_runner import HelperStudy
 from ..findings.build import build as build_findings_work
 from ..findings.image_rows import mark_sampled
-from ..findings.manifest import read_manifest
+from ..findings.manifest import Located, read_manifest
 from ..findings.options import FindingsOptions
 from ..findings.results import NOT_SEARCHED, StoredFindings, load_findings
+from ..findings.rows import EVIDENCE
 from ..findings.search.step_settings import build_step_settings
 from ..findings.search.steps import FIRST_STEPS, LAST_STEPS, TEST_STEPS, Search, Step
 from ..similarity.build import select_images
 from ..similarity.leaks import search_leaks
 from ..similarity.looks import find_looks
+from ..similarity.rows import SIMILARITY
 from .accuracy import LabelledImages
 from .audit_setup import TOP_LABEL_DOUBT, AuditSetup
 from .audited_data import AuditedData
-from .checks.registry import build_checks
+from .decision import build_checks
 from .failure_groups import MIN_GROUP_MISTAKES
 from .remedies import forecast_probe
 from .requested_images import count_required_classes, save_requested_images
@@ -46,6 +49,8 @@ MAX_IMAGES_BEFORE_VERDICT = 2000
 UNFINISHED_SEARCH_WARNING = (
     "The search for copies of training images has not ended. Run the audit again to continue it."
 )
+
+SHARED_PROPERTIES = ("preprocessing", "class_names", "n_classes")
 
 
 def check_threshold(threshold: float | None, model: Model) -> None:
@@ -281,3 +286,27 @@ def record_looks(session: RunSession, settings: Mapping[str, Any], search: Searc
         is_embedded_n[is_embedded_n] = embeddings.is_embedded_n
         forecast = forecast_probe(images, embeddings.embedding_mD, is_embedded_n)
     replace(setup, looks=looks, backbone_forecast=forecast).save(run)
+
+
+def reuse_earlier_audit(
+    earlier: str | None, settings: Mapping[str, Any], work: Work
+) -> Located | None:
+    """Reuse an earlier audit's embeddings and duplicate matches, and return its object boxes.
+
+    The objects are returned only if both models have the same input and the same classes, because
+    they are stored with the model's index of their class and their share of its input.
+    """
+    if not earlier:
+        return None
+    source, target = RunDir(earlier, SIMILARITY), RunDir(settings["out"], SIMILARITY)
+    if not target.list_parts():
+        for part in source.list_parts():
+            content = cast(bytes, source.fs.read_bytes(source.get_part_path(part)))
+            target.write(target.get_part_path(part), content)
+    search = RunDir(earlier, EVIDENCE)
+    manifest = read_manifest(search)
+    if "located" not in manifest:
+        return None
+    stored, own = search.read_provenance(manifest["evidence"]), build_provenance(settings, work)
+    is_alike = all(stored.get(key) == own[key] for key in SHARED_PROPERTIES)
+    return manifest["located"] if is_alike else None

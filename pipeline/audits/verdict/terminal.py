@@ -9,9 +9,8 @@ from ..findings.coverage import describe_untested_contexts
 from ..findings.effects.wording import format_percent
 from .checks.base import CheckResult, Problem
 from .checks.shortcuts import advise_on_budget
-from .next_steps import list_advice
 from .results import Verdict
-from .sentences import describe_pending_steps, state_headline
+from .sentences import describe_pending_steps, list_advice, state_headline
 from .statements import format_statement
 
 MAX_PROBLEMS = 5

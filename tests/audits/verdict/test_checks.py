@@ -13,14 +13,13 @@ from pixel_quorum.analysis.statistics.intervals import Interval
 from pixel_quorum.audits.findings.effects.stress import Stress
 from pixel_quorum.audits.verdict.audited_data import TRAINING_WARNING
 from pixel_quorum.audits.verdict.checks.shortcuts import Marks
-from pixel_quorum.audits.verdict.next_steps import list_advice
 from pixel_quorum.audits.verdict.records import (
     JSON_PATH,
     build_json,
     build_tables,
     read_verdict_record,
 )
-from pixel_quorum.audits.verdict.sentences import state_headline
+from pixel_quorum.audits.verdict.sentences import list_advice, state_headline
 from pixel_quorum.audits.verdict.terminal import format_screen
 from pixel_quorum.core.storage import Storage
 from pixel_quorum.preflight.label_check import TIME_LIMIT_WARNING

@@ -1,4 +1,4 @@
-"""Describe an image by what an error slice may have in common: light, blur, size and columns."""
+"""Describe an image for the verdict: by its scores, and by its light, blur, size and columns."""
 
 import json
 from typing import Any
@@ -8,14 +8,19 @@ from scipy import ndimage
 from torch import Tensor
 from torch.nn.functional import adaptive_avg_pool1d
 
+from ....analysis.statistics.classifications import UNKNOWN, convert_to_log_odds
 from ....data.decoding.dicom_columns import read_dicom_columns
 from ....data.decoding.images import open_image, read_image_size
+from ....data.packers.list_labels import UNKNOWN_LABELS_FIELD
 from ....data.sample_columns import parse_columns
 from ....inference.players import View
-from ....studies.base.work import Row
+from ....studies.base.work import Row, Work
 from .duplicates import make_thumbnail
 
 MAX_EMBEDDING_SIZE = 2048
+
+MAX_SCORED_CLASSES = 1024
+"""The scores of a softmax over more classes would outweigh the rest of a row, so they are lost."""
 
 
 def describe_image(view: View) -> Row:
@@ -57,3 +62,34 @@ def _read_header(encoded: bytes) -> dict[str, Any]:
     tables = getattr(image, "quantization", None)
     step = round(float(np.mean(next(iter(tables.values())))), 1) if tables else None
     return {"format": image.format, "mode": image.mode, "quantisation": step}
+
+
+def describe_scores(work: Work, image: View, logits_K: Tensor) -> Row:
+    """Return an image's log-odds for every class, and its true labels for a multi-label model.
+
+    The result is empty for a softmax over more than `MAX_SCORED_CLASSES` classes.
+    """
+    values_K = logits_K.float().numpy()
+    if work.model.output == "sigmoid":
+        return {"class_log_odds": values_K, "truth": _read_truth(work, image, len(values_K))}
+    if len(values_K) > MAX_SCORED_CLASSES:
+        return {}
+    return {"class_log_odds": convert_to_log_odds(values_K[None])[0].astype(np.float32)}
+
+
+def _read_truth(work: Work, image: View, n_outputs: int) -> np.ndarray:
+    """Return an image's multi-label ground truth: 1, 0 or `UNKNOWN` for each model output."""
+    sample = image.sample
+    assert sample is not None
+    truth_K = np.full(n_outputs, UNKNOWN, np.int8)
+    if sample.label is None and work.data.get_folder_layout():
+        return truth_K  # Only a list can say that an image has none of the labels.
+    record = json.loads(sample.members.get("json", b"{}"))
+    unknown = record.get(UNKNOWN_LABELS_FIELD, ()) if isinstance(record, dict) else ()
+    to_outputs = work.classes.model_indices
+    for label in work.data.list_annotated_classes(unknown, len(to_outputs or truth_K)):
+        outputs = (label,) if to_outputs is None else to_outputs.get(label, ())
+        truth_K[[output for output in outputs if output < n_outputs]] = 0
+    if sample.label is not None:
+        truth_K[np.isin(np.arange(n_outputs), [sample.label, *sample.other_labels])] = 1
+    return truth_K

@@ -3,8 +3,7 @@
 from ...findings.effects.wording import format_accuracy
 from ..measurements import Measurements
 from ..statements import Statement
-from .base import Check, CheckResult, Problem
-from .needs import needs_several_classes
+from .base import Check, CheckResult, Problem, needs_several_classes
 
 
 class Chance(Check):

@@ -10,11 +10,10 @@ from ....core.system.counts import format_count
 from ...findings.effects.wording import format_percent
 from ..accuracy import name_rate_columns
 from ..failure_groups import FailureGroup, count_detectable_mistakes
+from ..group_kinds import list_directed_findings
 from ..measurements import Measurements
-from ..shortcut_splits import list_directed_findings
 from ..statements import Statement, truncate_statements
-from .base import Check, CheckResult, Problem
-from .needs import needs_descriptions
+from .base import Check, CheckResult, Problem, needs_descriptions
 from .pictures import show_mistakes
 from .severity import MIN_BLOCKING_SHARE, Harm
 

@@ -9,8 +9,15 @@ from ...findings.effects.wording import format_percent
 from ..giveaways import MAX_CLASSES, MIN_CLASS_UNITS, Giveaway, list_examined_classes
 from ..measurements import Measurements
 from ..statements import Statement, truncate_statements
-from .base import Check, CheckResult, Picture, Problem, Severity
-from .needs import needs_descriptions, needs_several_classes
+from .base import (
+    Check,
+    CheckResult,
+    Picture,
+    Problem,
+    Severity,
+    needs_descriptions,
+    needs_several_classes,
+)
 
 MIN_EXPLAINED_SHARE = 0.8
 """A property can explain the accuracy if it reaches this share of the model's lead over chance."""

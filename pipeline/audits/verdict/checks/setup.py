@@ -7,8 +7,7 @@ from ..audit_setup import AuditSetup
 from ..audited_data import FOLD_WARNING, TRAINING_WARNING
 from ..measurements import Measurements
 from ..statements import Statement
-from .base import Check, CheckResult, Problem
-from .needs import needs_labels
+from .base import Check, CheckResult, Problem, needs_labels
 
 
 class Setup(Check):

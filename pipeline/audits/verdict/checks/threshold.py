@@ -10,8 +10,7 @@ from ..advice import advise_on_threshold
 from ..measurements import Measurements
 from ..statements import MAX_LISTED_CLASSES, Statement
 from ..thresholds import MIN_CLASS_UNITS, ThresholdGain
-from .base import Check, CheckResult, Problem
-from .needs import needs_labels
+from .base import Check, CheckResult, Problem, needs_labels
 from .pictures import show_misses
 from .severity import MIN_BLOCKING_SHARE, Harm
 
@@ -92,10 +91,11 @@ def _weigh_threshold(verdict: Measurements, gain: ThresholdGain) -> Problem:
 
 def _describe(verdict: Measurements, gain: ThresholdGain) -> str:
     """Return the sentences on the cross-validation of one threshold."""
+    name = verdict.stored.quote_class(gain.label)
     judgement = "offers a trade-off" if gain.is_trade_off else "does not suit these images"
     return (
-        f"The decision threshold {judgement}. Predicting {verdict.stored.quote_class(gain.label)} above "
-        f"a probability of {gain.threshold} would take "
+        f"The decision threshold {judgement}. Predicting {name} above a probability of "
+        f"{gain.threshold} would take "
         f"{'its' if verdict.is_multi_label else 'the'} accuracy from {gain.accuracy[0]:.1%} to "
         f"{gain.accuracy[1]:.1%}, and the balanced accuracy from {gain.balanced_accuracy[0]:.1%} "
         f"to {gain.balanced_accuracy[1]:.1%}, in cross-validation."
