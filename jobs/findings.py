@@ -81,7 +81,7 @@ def main(settings: dict[str, Any]) -> None:
     if config.to:
         from pixel_quorum.audits.export import export_findings
 
-        print(export_findings(run, settings))
+        print(export_findings(run, summary.results, config.to))
 
 
 def _read_run_settings(out: str, method: str | None) -> dict[str, Any]:

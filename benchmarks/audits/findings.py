@@ -107,8 +107,9 @@ def main() -> None:
     settings = main_job.main.settings(arguments.overrides)
     run = RunDir(settings["out"], EVIDENCE)
     options = AggregationOptions(plugins=settings["plugins"])
-    print(summarise_findings(run, options).document.to_text())
-    print(export_findings(run, {"to": run.location("curated"), "plugins": options.plugins}))
+    summary = summarise_findings(run, options)
+    print(summary.document.to_text())
+    print(export_findings(run, summary.results, run.location("curated")))
     print(f"{sum(cost['passes'].values())} passes in all: {cost}")
 
 

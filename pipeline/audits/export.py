@@ -17,8 +17,7 @@ The datasets refer to the original image files. An image that is not a local fil
 """
 
 import json
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
@@ -31,7 +30,6 @@ from ..analysis import statistics
 from ..analysis.projection import get_original_size, project_to_original
 from ..analysis.report.image_reader import RunImageReader
 from ..analysis.statistics.units import list_image_names
-from ..core.components.options import read_options
 from ..core.storage import RunDir, Storage
 from ..core.system.counts import format_count
 from ..core.system.file_names import key_to_path, shard_to_name
@@ -40,11 +38,10 @@ from ..data.decoding.images import decode_image
 from ..data.file_types import is_dicom
 from ..data.locations import to_local_path
 from ..data.members import WholeFile
-from ..studies.base.options import AggregationOptions
 from .findings.editing.cells import upsample_cells, upsample_cells_to_mask
 from .findings.editing.tiles import encode_png
 from .findings.image_rows import attach_columns, format_image_ids
-from .findings.results import load_findings
+from .findings.results import StoredFindings
 from .findings.rows import format_image_id
 
 IMAGE_COLUMNS = ("dataset", "shard", "key", "label", "prediction", "without")
@@ -59,25 +56,12 @@ Box = list[float]
 """The values of the `BOX_COLUMNS`."""
 
 
-@dataclass(frozen=True)
-class _ExportOptions:
-    """The settings of `pixel-quorum findings` that the export needs."""
-
-    to: str
-    confidence: float = AggregationOptions.confidence
-    plugins: Sequence[str] = ()
-
-
-def export_findings(run: RunDir, settings: Mapping[str, Any]) -> str:
+def export_findings(run: RunDir, stored: StoredFindings, to: str) -> str:
     """Export the images that rely on a finding, and return a summary line for the terminal.
 
-    `run` and `settings` are those of `pixel-quorum findings`. Unreadable images are skipped and
-    reported in the summary.
+    Unreadable images are skipped and reported in the summary.
     """
-    options = read_options(_ExportOptions, settings)
-    destination = Storage(options.to)
-    aggregation = AggregationOptions(confidence=options.confidence, plugins=options.plugins)
-    stored = load_findings(run, aggregation)
+    destination = Storage(to)
     findings, evidence, reader = stored.findings, stored.evidence, stored.image_reader
     if evidence["heat"].null_count:  # In a large dataset, only a sample has heatmaps.
         ids = {format_image_id(row["shard"], row["key"]) for x in findings for row in x.images}

@@ -48,13 +48,10 @@ def build_section(
     mistakes = rows.filter(pc.not_equal(rows["prediction"], rows["label"]))
     shown = [_spread(rows, gallery_size), _spread(mistakes, gallery_size)]
     groups = []
-    for summary in aggregate.summaries:
-        found = _select_found(rows.filter(pc.equal(rows["fingerprint"], summary["fingerprint"])))
-        shown.append(_spread(found, min(MAX_EXAMPLES, gallery_size)))
+    for summary, group_rows, choice, class_maps in aggregate.groups:
+        shown.append(_spread(_select_found(group_rows), min(MAX_EXAMPLES, gallery_size)))
         examples = [_build_example(*drawn) for drawn in _draw_sets(gallery, shown[-1])]
-        choice = aggregate.fill_choices[summary["fingerprint"]]
         trial = [("Trial of the masking", describe_fill_choice(choice))] if choice else []
-        class_maps = aggregate.class_maps[summary["fingerprint"]]
         groups.append(
             {
                 "title": summary["title"],
@@ -71,7 +68,7 @@ def build_section(
     return Section(
         html=render_template(Path(__file__).with_name("section.html"), groups=groups),
         models=list(dict.fromkeys(name.model for name in aggregate.names.values())),
-        datasets=list(dict.fromkeys(summary["dataset"] for summary in aggregate.summaries)),
+        datasets=list(dict.fromkeys(group.summary["dataset"] for group in aggregate.groups)),
         run=run,
         n_images=count_images(rows),
         n_mistakes=count_images(mistakes),

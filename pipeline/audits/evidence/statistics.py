@@ -2,8 +2,7 @@
 
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -24,23 +23,21 @@ Summary = dict[str, Any]
 """One row of audit.parquet. docs/files.md describes it."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class AuditAggregate:
-    """The statistics of a whole run.
+class AuditGroup(NamedTuple):
+    """The rows with one fingerprint, their statistics, and any trial that has chosen their fill."""
 
-    Attributes:
-        summaries: The summary of each group of rows with one fingerprint.
-        names: The name of each group, by fingerprint.
-        rows: The rows of the selected images, sorted by image.
-        fill_choices: The trial that chose the fill of each group, if any, by fingerprint.
-        class_maps: The maps of each group, by fingerprint.
-    """
+    summary: Summary
+    rows: pa.Table
+    fill_choice: FillChoice | None
+    class_maps: list[ClassMap]
 
-    summaries: list[Summary]
+
+class AuditAggregate(NamedTuple):
+    """The groups of a run, their names by fingerprint, and their rows, sorted by image."""
+
+    groups: list[AuditGroup]
     names: Mapping[str, GroupName]
     rows: pa.Table
-    fill_choices: Mapping[str, FillChoice | None]
-    class_maps: Mapping[str, list[ClassMap]]
 
 
 def aggregate_evidence_rows(run: RunDir, options: AggregationOptions) -> AuditAggregate:
@@ -54,34 +51,23 @@ def aggregate_evidence_rows(run: RunDir, options: AggregationOptions) -> AuditAg
         # Some images may have needed another fill than the configured one.
         key["masking"] = Counter(group["masking"].to_pylist()).most_common(1)[0][0]
     names = build_group_names(keys, run.read_stored_settings())
-    shares = {
-        fingerprint: _read_shares(stored.command_settings["evidence"])
-        for fingerprint, stored in run.index_stored_settings().items()
-    }
-    units = Units.load(run)
-    summaries = [
-        {"title": names[key["fingerprint"]].title, **key, **shares[key["fingerprint"]]}
-        | summarize_group(group, key["masking"], units, options)
-        for key, group in zip(keys, groups, strict=True)
-    ]
-    fill_choices = {key["fingerprint"]: _load_fill_choice(run, key["fingerprint"]) for key in keys}
-    class_maps = {}
-    for summary, group in zip(summaries, groups, strict=True):
-        fingerprint = summary["fingerprint"]
-        choice = fill_choices[fingerprint]  # Its controls count too, because a small audit has few.
+    units, stored = Units.load(run), run.index_stored_settings()
+    results = []
+    for key, group in zip(keys, groups, strict=True):
+        fingerprint = key["fingerprint"]
+        summary = {"title": names[fingerprint].title, **key}
+        summary |= _read_shares(stored[fingerprint].command_settings["evidence"])
+        summary |= summarize_group(group, key["masking"], units, options)
+        choice = _load_fill_choice(run, fingerprint)
+        # The controls of the trial count too, because a small audit has few of its own.
         controls = {
             **(choice.result.controls if choice else {}),
             **FillResult.count(group).controls,
         }
         summary["fails_wrong_class_control"] = bool(controls) and not passes_controls(controls)
-        class_maps[fingerprint], summary["n_withheld_maps"] = compute_class_maps(group, controls)
-    return AuditAggregate(
-        summaries=summaries,
-        names=names,
-        rows=rows,
-        fill_choices=fill_choices,
-        class_maps=class_maps,
-    )
+        class_maps, summary["n_withheld_maps"] = compute_class_maps(group, controls)
+        results.append(AuditGroup(summary, group, choice, class_maps))
+    return AuditAggregate(results, names, rows)
 
 
 def summarize_group(

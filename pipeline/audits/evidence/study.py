@@ -30,7 +30,7 @@ TRACKED_COLUMNS = (
 def summarize_audit(run: RunDir, options: AggregationOptions) -> StudySummary:
     """Summarise the evidence, the removal sets and the controls of a run."""
     aggregate = aggregate_evidence_rows(run, options)
-    summaries = aggregate.summaries
+    summaries = [group.summary for group in aggregate.groups]
     if any(settings["evidence"].get("images") for settings in run.list_settings()):
         # The mistakes were chosen first, so the accuracy of these images says nothing.
         unknown = dict.fromkeys(("accuracy", "accuracy_low", "accuracy_high"), math.nan)
@@ -88,13 +88,13 @@ def _build_map_table(aggregate: AuditAggregate) -> Table:
     headings = ["audit", "class", "images", "with evidence", "peak", "frequency of each patch"]
     rows = [
         [
-            aggregate.names[fingerprint].title,
+            group.summary["title"],
             *map(str, (class_map.prediction, class_map.n, class_map.n_found)),
             str(class_map.frequency_N.argmax()),
             " ".join(f"{frequency:.2f}" for frequency in class_map.frequency_N),
         ]
-        for fingerprint, class_maps in aggregate.class_maps.items()
-        for class_map in class_maps
+        for group in aggregate.groups
+        for class_map in group.class_maps
     ]
     return Table(headings, rows)
 

@@ -20,8 +20,7 @@ from .annotations.locator import ObjectLocator
 from .base.editor import Editor
 from .base.work import StepWork
 from .concepts.editor import ConceptEditor, ContextEditor
-from .concepts.follow_ups import PostponedTestWork
-from .concepts.profiles import ProfileWork
+from .concepts.follow_ups import PostponedTestWork, ProfileWork
 from .concepts.work import ConceptWork, ContextWork
 from .cues.census import CensusWork, PresenceWork
 from .cues.cures import CureWork

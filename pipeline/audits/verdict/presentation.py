@@ -62,7 +62,7 @@ def load_verdict(summaries: Sequence[StudySummary], options: AggregationOptions)
         stored = search.results
         n_failed = count_failed_images(search.run, stored)
         return build_verdict(search.run.out, stored.evidence, stored, options, n_failed)
-    if audit is None or len(audit.results.summaries) != 1 or options.subset != "all":
+    if audit is None or len(audit.rows) != 1 or options.subset != "all":
         return None
     rows = audit.results.rows.filter(pc.field("status") == "ok")
     if not len(rows):

@@ -352,7 +352,7 @@ def test_the_report_the_export_and_python_show_findings_and_sheets(stored, out):
     assert len(summary.extra_files["concepts"] or ()) == 6
     assert statement in str(pixel_quorum.load_findings(out))
 
-    export_findings(run, {"to": str(out / "to")})
+    export_findings(run, summary.results, str(out / "to"))
     rows = pq.read_table(out / "to" / "findings.parquet").to_pylist()
     assert [(row["id"], row["label"]) for row in rows] == [("context-0", 0)] * n_kept
     assert Image.open(out / "to" / "sheets" / f"{ground.id}.png").size == (8 * 112, 112)

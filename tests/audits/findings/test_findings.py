@@ -383,7 +383,7 @@ def test_images_with_similar_evidence_form_a_group():
 
 @pytest.mark.parametrize("packed", [True, False])
 def test_export_maps_regions_to_the_coordinates_of_the_original_image(
-    mark, census, tmp_path, monkeypatch, packed
+    mark, census, tmp_path, packed
 ):
     """Photographs twice as wide as high, of which the model sees the middle."""
     wide = encode(Image.new("RGB", (2 * SIZE, SIZE)), "PNG")
@@ -403,9 +403,8 @@ def test_export_maps_regions_to_the_coordinates_of_the_original_image(
     corners_P = (CELLS_OF_CORNER | CELLS_OF_CORNER[::-1]).flatten().astype(np.float16)
     evidence = build_table([member | {"prediction": 1, "cells": corners_P, "heat": corners_P}])
     stored = StoredFindings(verdict="", findings=findings, evidence=evidence, image_reader=reader)
-    monkeypatch.setattr(exported, "load_findings", lambda *_: stored)
     to = tmp_path / "to"
-    message = exported.export_findings(RunDir("", EVIDENCE), {"to": str(to)})
+    message = exported.export_findings(RunDir("", EVIDENCE), stored, str(to))
     assert message == f"1 image of 1 finding: {to}"
     (row,) = pq.read_table(to / "findings.parquet").to_pylist()
     frame = [row[side] for side in ("x", "y", "width", "height")]

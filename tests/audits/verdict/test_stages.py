@@ -82,7 +82,9 @@ def test_a_sampled_audit_has_the_counts_the_copies_and_the_findings_of_a_whole_o
     expected = dict(zip(stored["key"].to_pylist(), stored["embedding"].to_pylist(), strict=True))
     assert all(row["embedding"] in (None, expected[row["key"]]) for row in rows.to_pylist())
     settings = ("out=run", "plugins=[tests]")
-    exported = export_findings(RunDir("run", EVIDENCE), {"to": "curated", "plugins": ["tests"]})
+    exported = export_findings(
+        RunDir("run", EVIDENCE), load_findings("run", plugins=["tests"]), "curated"
+    )
     assert exported.endswith("curated")
     assert run_job_inline("repair", *settings, "findings=[context-0]", "dataset.identity=none") in (
         0,

@@ -16,7 +16,7 @@ CONCEPT_WORDING = Wording(
     mistake_control="hiding another region",
     controls={
         "alone": "the same region of an image of another class",
-        "added": "the same region of an image of another class",
+        "added": "the same region of a third image",
         "removed": "hiding a region of the same shape elsewhere in the image",
     },
     caption="the concept",

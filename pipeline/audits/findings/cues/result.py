@@ -358,15 +358,8 @@ def summarise_evidence_outside_boxes(rows: pa.Table, confidence: float) -> list[
         if len(fractions) < MIN_GROUP_SIZE:
             continue
         estimate = estimate_mean(np.asarray(fractions), confidence=confidence, within=(0.0, 1.0))
-        records.append(
-            {
-                "predicted": prediction,
-                "images": len(fractions),
-                "outside": estimate.mean,
-                "outside_low": estimate.low,
-                "outside_high": estimate.high,
-            }
-        )
+        columns = Interval(estimate.mean, estimate.low, estimate.high).to_columns("outside")
+        records.append({"predicted": prediction, "images": len(fractions), **columns})
     return sorted(records, key=lambda record: -record["outside"])
 
 

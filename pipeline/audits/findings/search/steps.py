@@ -23,9 +23,9 @@ from ....errors import UsageError
 from ..annotations.check import check_objects, drop_objects
 from ..base.budget import Budget, resolve_budget
 from ..base.step_runner import Session, StepRunner
+from ..concepts.follow_ups import bound_profile_passes
 from ..concepts.kinds import separate_contexts
 from ..concepts.plan import build_donor_pool, plan_concept_classes, plan_context_classes
-from ..concepts.profiles import bound_profile_passes
 from ..concepts.verdicts import Concept
 from ..concepts.work import MAX_OBJECT_PAIRS, bound_concept_passes, bound_context_passes
 from ..cues.groups import build_groups
