@@ -86,4 +86,7 @@ def test_a_planted_mark_is_found_repaired_and_noticed_when_it_returns(execute, m
     verdict = Path("runs/nightly/verdict.json")
     assert run_job_inline(*check) == 0 and json.loads(verdict.read_text())["verdict"] == "pass"
     assert run_job_inline(*later_check) == 3
-    assert "the shortcut has returned" in capsys.readouterr().out
+    assert re.search(
+        r"rose from \S+ to \S+ \(regression", " ".join(capsys.readouterr().out.split())
+    )
+    assert "the shortcut has returned" in verdict.read_text()

@@ -46,7 +46,7 @@ def test_the_model_names_the_subject_of_each_photograph(quickstart):
 def test_the_quickstart_prints_its_answers_and_logs_the_details(quickstart):
     out, output = quickstart
     assert "AUC, imputed" in output and "\nMoXI (fast)" in output
-    assert "Best method" in (out / "curves.log").read_text()
+    assert "insertion AUC, imputed patches: " in (out / "curves.log").read_text()
     assert "pixel-quorum repair" in (out / "audit.log").read_text()
 
 

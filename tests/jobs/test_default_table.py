@@ -67,8 +67,8 @@ def test_the_default_scores_one_search_twice_and_ranks_by_the_imputed_curves(sea
         f"{objective} imputed over patches" for objective in ("insertion", "deletion")
     ]
     text = repr(comparison)
-    sentences = text.partition("Best method\n")[2].partition("\n\nInteractions")[0].splitlines()
-    assert len(sentences) == 2 and all("imputed patches, 6 images" in x for x in sentences)
+    sentences = text.rpartition("\n\n")[2].splitlines()
+    assert len(sentences) == 2 and all("AUC, imputed patches: " in x for x in sentences)
     assert "†" in text and "judged under" not in text
     assert "moxi_fast" in comparison.aucs["title"].to_pylist()
 

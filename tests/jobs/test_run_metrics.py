@@ -218,10 +218,11 @@ def test_a_sweep_has_a_table_for_each_cell(project, monkeypatch, capsys):
     arguments += ["players.grid=2,4", "metrics=[regions,pointing]", "out=out"]
     assert run_job_inline("run", "-m", *arguments) == 0
     output = capsys.readouterr().out
-    assert re.findall('in each cell, for "(.*?)"', output) == ["AUC, patches", "pointing game"]
+    assert len(re.findall('Means of "(.*?)"', output)) == 1
+    assert 'Means of "pointing game"' in Path("out/tables/cells_pointing.txt").read_text()
     for stem, grid in (("results", 2), ("results_2", 4)):
         text = Path(f"out/tables/{stem}.txt").read_text()
-        assert f"(the cell players.grid={grid})" in text and "pointing" in text
+        assert f"(grid={grid})" in text and "pointing" in text
 
 
 def test_check_and_plan_take_the_metrics_and_the_maskings(first_run, monkeypatch):

@@ -59,8 +59,9 @@ def test_the_terminal_gives_the_table_and_the_best_method_in_25_lines(output):
     (table_row,) = (line for line in output.splitlines() if line.startswith(NAME))
     assert table_row.split()[-1] == str(compute_total_cost()) and table_row.count("±") == 4
     assert len(output.rpartition("6 images in ")[2].splitlines()) in range(10, 26)
-    assert f"Best method\n  insertion AUC, imputed patches, 6 images: {NAME} is" in output
-    assert "if they are ranked one by one" in output and "token_drop" not in output
+    assert f"\ninsertion AUC, imputed patches: {NAME} is" in output
+    assert "token_drop" not in output
+    assert "if they are ranked one by one" in Path("out/report/index.html").read_text()
 
 
 def test_the_results_are_logged_offline_by_default(output):

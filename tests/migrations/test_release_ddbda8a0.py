@@ -114,7 +114,7 @@ def test_a_table_says_which_values_still_follow_the_released_maps(capsys):
     note = re.compile(r"For ([^.]*), some values follow the heatmap rules of version 0\.3")
     (names,) = note.findall(print_table("aggregate", "out=table"))
     assert "MoXI" in names and "saliency" not in names.lower()
-    mixed = "A column that mixes them with today's values has no best method."
+    mixed = "A column that mixes earlier and present rules has no best method."
     assert mixed in print_table("aggregate", "out=table")
     assert not note.search(print_table("aggregate", "out=listed"))
     assert not note.search(print_table("run", *COMMANDS["table"], "out=table"))

@@ -185,7 +185,7 @@ def check_marks(
 
 
 def check_winners(winners: Winners) -> Iterator[str]:
-    """The best mean has the mark, unless the column is optimised and the table has a fair one."""
+    """The best mean has the mark, unless a search has optimised the column."""
     for result, marked in winners.items():
         if marked and not result.is_ranked:
             yield f"{sorted(marked)} is marked in {result}, which a search has optimised."

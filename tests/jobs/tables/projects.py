@@ -41,6 +41,9 @@ def kept(model, images, targets, heatmaps, share=0.5):
     return model(images * is_kept[:, None]).softmax(1)[0, targets]
 
 
+kept.more_is_better = True
+
+
 def spread(model, images, targets, heatmaps):
     return heatmaps.std()
 """

@@ -92,5 +92,6 @@ def compute_results(requests: Sequence[Request], subset: str = "all") -> list[Re
         table = [other for other in results.values() if other.setup == result.setup]
         searched = {(x.column.metric, x.column.fill) for x in table if x.is_optimised}
         has_fair = any(x.means and (x.column.metric, x.column.fill) not in searched for x in table)
-        result.is_ranked = not (result.is_optimised and has_fair)
+        has_rivals = len(result.means) > 1 and SEARCH in result.means
+        result.is_ranked = not (result.is_optimised and (has_fair or has_rivals))
     return list(results.values())

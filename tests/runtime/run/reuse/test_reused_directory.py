@@ -182,10 +182,11 @@ def read_summary(out: str) -> list[dict]:
 
 
 def read_answer(capsys) -> str:
-    """Return what `run` has printed since the last call on the patches that a decision needs."""
+    """Return the table that `run` has printed since the last call."""
     paragraphs = capsys.readouterr().out.partition("\nreport: ")[0].split("\n\n")
-    answers = (x for x in paragraphs if x.startswith("Interactions") or " enough for " in x)
-    return next(answers, "no headline").strip()
+    return next((x for x in paragraphs if x.startswith("method")), "no table").partition("\nMeans")[
+        0
+    ]
 
 
 CHOICES = {
@@ -447,7 +448,7 @@ def test_report_covers_working_methods_when_one_fails(monkeypatch, capsys):
     break_gradcam(monkeypatch, in_dry_run=False)
     with pytest.raises(RunError, match="The method is broken"):
         compute(Collection("list"), "methods=[moxi_fast,gradcam]", report=True)
-    assert "Interactions of MoXI (fast)" in read_answer(capsys)
+    assert "\nMoXI (fast)  0." in read_answer(capsys)
     counts = {row["method"]: (row["n"], row["failed"]) for row in read_summary("kept")}
     assert counts == {"moxi_fast": (5, 0), "gradcam": (0, 5)}
 
