@@ -12,7 +12,7 @@ images. Every test has a control. If the command is interrupted, run it again to
     pixel-quorum findings out=runs/mine to=curated    # export tables, sheets and a FiftyOne dataset
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -62,9 +62,10 @@ def main(settings: dict[str, Any]) -> None:
     config = read_options(FindingsConfig, settings)
     run_settings = _read_run_settings(config.out, config.method)
     run_settings |= {"out": config.out, "retry": config.retry, "plugins": config.plugins}
+    # Nothing is recorded, so that config.yaml and command.txt still describe the evaluation.
     with (
         listen_for_stop(run_settings) as stop,
-        RunSession("findings", stop, record=_keep_recorded_settings, record_scope=False) as session,
+        RunSession("findings", stop, record=lambda *_: None, record_scope=False) as session,
     ):
         session.lock_run_directory(run_settings)
         record_subjects(run_settings)
@@ -121,10 +122,6 @@ def _has_same_model(first: Mapping[str, Any], second: Mapping[str, Any]) -> bool
     """Return whether two runs agree on the model settings that both have, as releases add some."""
     names = first["model"].keys() & second["model"].keys() - {"label"}
     return all(first["model"][name] == second["model"][name] for name in names)
-
-
-def _keep_recorded_settings(known: Sequence[Mapping[str, Any]], again: bool) -> None:
-    """Record nothing, so that config.yaml and command.txt still describe the evaluation."""
 
 
 if __name__ == "__main__":

@@ -13,10 +13,9 @@ import numpy as np
 from PIL import Image, ImageOps
 
 from pixel_quorum.data.decoding.images import decode_image
+from pixel_quorum.data.encoding import encode_png
 from pixel_quorum.data.packers import Entry
 from pixel_quorum.data.packers.demo import Demo
-
-from .setsum.digits import encode_png
 
 SIDE_PIXELS = 224
 

@@ -56,11 +56,6 @@ def compute_uncertainty(alpha_BK: Tensor) -> Tensor:
     return alpha_BK.shape[1] / alpha_BK.sum(1)
 
 
-def compute_log_loss(alpha_BK: Tensor, target_BK: Tensor) -> Tensor:
-    """Compute the negative logarithm of the label's expected probability, log S - log alpha."""
-    return alpha_BK.sum(1).log() - (target_BK * alpha_BK.log()).sum(1)
-
-
 def compute_squared_error(alpha_BK: Tensor, target_BK: Tensor) -> Tensor:
     """Compute the expected squared error under each Dirichlet distribution (Eq. 5 of the paper).
 
@@ -146,7 +141,8 @@ class HeadTraining:
 
     def _compute_loss(self, alpha_BK: Tensor, target_BK: Tensor, epoch: int) -> Tensor:
         if self.annealing is None:
-            return compute_log_loss(alpha_BK, target_BK)
+            # This is the negative logarithm of the label's expected probability.
+            return alpha_BK.sum(1).log() - (target_BK * alpha_BK.log()).sum(1)
         penalty_B = min(1.0, epoch / self.annealing) * compute_kl_divergence(alpha_BK, target_BK)
         return compute_squared_error(alpha_BK, target_BK) + penalty_B
 

@@ -1,7 +1,6 @@
 """The shared parts of the training loops of small networks."""
 
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -35,21 +34,6 @@ class OneCycleOptimiser:
         self._optimiser.step()
         self._schedule.step()
         return loss.item()
-
-
-@contextmanager
-def use_one_thread() -> Iterator[None]:
-    """Limit PyTorch to one CPU thread within the block.
-
-    Small networks gain nothing from more threads, which wait for each other on busy cores. With one
-    thread, sums also do not depend on the number of cores.
-    """
-    n_threads = torch.get_num_threads()
-    torch.set_num_threads(1)
-    try:
-        yield
-    finally:
-        torch.set_num_threads(n_threads)
 
 
 def check_training_settings(path: Path, stored: Any, requested: Any) -> None:

@@ -5,7 +5,6 @@ The images are scikit-learn's handwritten threes and eights, which come from the
 red stamp into a corner. Nearly all eights of the training images come from B, and no three does.
 """
 
-import io
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +17,7 @@ from sklearn.linear_model import LogisticRegression
 
 from pixel_quorum.core.storage import Storage, write_output
 from pixel_quorum.core.system.csv_text import format_csv
+from pixel_quorum.data.encoding import encode_png
 from pixel_quorum.models.timm import TimmModel, create_network
 
 ARCHITECTURE = "resnet18"
@@ -48,8 +48,7 @@ def build_example(folder: Path) -> None:
                 training_labels.append(label)
                 continue
             path = f"{name}/{number:02}.png"
-            image.save(buffer := io.BytesIO(), "PNG")
-            storage.write(storage.path(path), buffer.getvalue())
+            storage.write(storage.path(path), encode_png(image))
             records.append({"path": path, "label": name, "scanner": "B" if is_stamped else "A"})
     storage.write(storage.path(IMAGE_LIST), format_csv(list(records[0]), records).encode())
     _train_last_layer(training_images, training_labels, folder / WEIGHTS_FILE)

@@ -1,6 +1,5 @@
 """Write the examples of a data set as files from which the workers get the caller's own inputs."""
 
-import io
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -14,6 +13,7 @@ import torch
 from PIL import Image
 from torch import Tensor
 
+from ..data.encoding import encode_npy, encode_png
 from ..errors import UsageError
 from ..models import ImagePreprocessor
 from ..models.colours import Colours, Palette
@@ -295,9 +295,6 @@ def _convert_pixels(pixels_CHW: Tensor) -> Image.Image | np.ndarray:
 
 def _encode_image(image: Any) -> tuple[str, bytes]:
     """Return the extension and the content of a file that holds an image without loss."""
-    buffer = io.BytesIO()
     if isinstance(image, np.ndarray):
-        np.save(buffer, image)
-        return "npy", buffer.getvalue()
-    image.save(buffer, "PNG", compress_level=1, exif=b"")
-    return "png", buffer.getvalue()
+        return "npy", encode_npy(image)
+    return "png", encode_png(image, compress_level=1, exif=b"")

@@ -35,11 +35,11 @@ from ..core.system.counts import format_count
 from ..core.system.file_names import key_to_path, shard_to_name
 from ..data import IMAGE_EXTENSIONS
 from ..data.decoding.images import decode_image
+from ..data.encoding import encode_png
 from ..data.file_types import is_dicom
 from ..data.locations import to_local_path
 from ..data.members import WholeFile
 from .findings.editing.cells import upsample_cells, upsample_cells_to_mask
-from .findings.editing.tiles import encode_png
 from .findings.image_rows import attach_columns, format_image_ids
 from .findings.results import StoredFindings
 from .findings.rows import format_image_id

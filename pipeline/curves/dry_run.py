@@ -155,7 +155,9 @@ def _answer_first_requests(
             request = coroutine.send(reply)
         except StopIteration:
             return
-        program = _unwrap(request.program)
+        program: object = request.program
+        while isinstance(program, ProgramWrapper):
+            program = program.program
         if isinstance(program, UserCallProgram):  # A function may be the prior of some players.
             return
         reply = yield request
@@ -164,13 +166,6 @@ def _answer_first_requests(
             (heatmap_HW,) = reply.answer
             ramp_HW = torch.arange(heatmap_HW.numel()).view(heatmap_HW.shape).float()
             reply = reply._replace(answer=[ramp_HW])
-
-
-def _unwrap(program: object) -> object:
-    """Strip all `ProgramWrapper` layers, and return the engine program inside them."""
-    while isinstance(program, ProgramWrapper):
-        program = program.program
-    return program
 
 
 def run_for_setting[Result](

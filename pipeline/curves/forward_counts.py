@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Container, Mapping
 from typing import NamedTuple
 
-from ..attribution.methods import HeatMap, Method
+from ..attribution.methods import HeatMap
 from ..attribution.methods.base import count_usual_forwards
 from ..attribution.metrics.protocol import MetricTraits
 from ..inference.masking import Masking
@@ -55,7 +55,8 @@ def count_forwards(
     for key, objective in requested:
         name, scoring = results[key]
         method, metric = scoring.methods[name], scoring.metric
-        explaining = Passes(name, _get_method_masking(method, scoring.masking))
+        # A heatmap method masks nothing, so its passes cost as much as those of `Zero`.
+        explaining = Passes(name, Zero() if isinstance(method, HeatMap) else scoring.masking)
         n_explaining = count_usual_forwards(method, n_players)
         if name in unexplained and name not in explained:
             explained.add(name)
@@ -74,8 +75,3 @@ def count_forwards(
         if not (is_seen and MetricTraits(metric).has_curve):
             forwards[Passes(name, masking)] += metric.forwards(n_players)
     return +forwards
-
-
-def _get_method_masking(method: Method, masking: Masking) -> Masking:
-    """Return the masking whose cost a method's passes have. Heatmap methods mask nothing."""
-    return Zero() if isinstance(method, HeatMap) else masking

@@ -10,6 +10,7 @@ from pathlib import Path
 import numpy as np
 
 from .cache_files import get_cache_directory, prepend_checksum, strip_checksum
+from .encoding import encode_npy
 
 TRIMS_PER_FILL = 16
 """The directory is listed this many times while one process fills the cache."""
@@ -38,12 +39,10 @@ class ArrayCache:
 
     def write(self, key: Sequence[bytes], values: np.ndarray) -> None:
         """Store an array. Its checksum protects readers from a file that is half written."""
-        buffer = io.BytesIO()
-        np.save(buffer, values)
         file = self._get_file(key)
         with suppress(OSError):
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._bytes_until_trim -= file.write_bytes(prepend_checksum(buffer.getvalue()))
+            self._bytes_until_trim -= file.write_bytes(prepend_checksum(encode_npy(values)))
             if self._bytes_until_trim < 0:
                 self._bytes_until_trim = self._max_bytes // TRIMS_PER_FILL
                 self._trim(file.parent)

@@ -8,7 +8,6 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict
-from functools import partial
 from typing import Any
 
 import numpy as np
@@ -17,7 +16,6 @@ from ..core.storage import Storage, parts
 from ..core.storage.outdated import SCOPE_FOLDER
 from ..core.storage.selections import Selection
 from ..core.system.command_caches import cache_for_command
-from ..core.system.retry import call_with_retries
 from ..errors import UsageError
 from ..migrations.samples import (
     EarlierRequest,
@@ -47,7 +45,7 @@ def save_earlier_samples(run: Storage, sources: Sequence[Storage] = ()) -> None:
     if sources or not run.fs.exists(run.path(SAMPLES_FILE)):
         requests = {json.dumps(x): x for directory in (run, *sources) for x in _load(directory)}
         content = json.dumps({"requests": list(requests.values())}).encode()
-        call_with_retries(partial(run.write, run.path(SAMPLES_FILE), content))
+        run.write_with_retries(run.path(SAMPLES_FILE), content)
 
 
 @cache_for_command

@@ -22,7 +22,6 @@ import pyarrow.parquet as pq
 from ..core.components import compute_fingerprint
 from ..core.storage import Storage
 from ..core.system.credentials import redact_secrets
-from ..core.system.retry import call_with_retries
 from ..errors import UsageError
 from .classes.label_sets import OTHER_LABELS_MEMBER
 from .identities import read_identities
@@ -125,7 +124,7 @@ class ImageTable:
     def load(cls, run: Storage) -> Self:
         """Read the table. A missing or damaged table is empty, and a missing column is null."""
         try:
-            content: Any = call_with_retries(partial(run.fs.cat_file, _locate_table(run)))
+            content = run.read_with_retries(_locate_table(run))
             stored = pq.ParquetFile(io.BytesIO(content), pre_buffer=False).read(use_threads=False)
             rows = pa.concat_tables([SCHEMA.empty_table(), stored], promote_options="default")
             origins = json.loads((stored.schema.metadata or {}).get(_ORIGINS_KEY, "{}"))
@@ -167,7 +166,7 @@ class ImageTable:
         """Replace the file."""
         content = io.BytesIO()
         pq.write_table(self.to_arrow(new_origins), content)
-        call_with_retries(partial(run.write, _locate_table(run), content.getvalue()))
+        run.write_with_retries(_locate_table(run), content.getvalue())
 
 
 def record_images(run: Storage, data: Shards, selections: Sequence[ShardSelection]) -> None:

@@ -12,7 +12,7 @@ from torch.nn.functional import avg_pool2d, interpolate
 
 import pixel_quorum
 from pixel_quorum.attribution.methods.rollout import Rollout
-from pixel_quorum.attribution.metrics.heatmap_scales import apply_heatmap_scale
+from pixel_quorum.attribution.metrics.importance import apply_heatmap_scale
 from pixel_quorum.errors import UsageError
 from tests.support import plain_curves as plain
 from tests.support.commands import run_job_inline

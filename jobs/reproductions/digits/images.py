@@ -12,9 +12,10 @@ import numpy as np
 import torch
 from torch.nn.functional import interpolate
 
+from pixel_quorum.data.encoding import encode_png
 from pixel_quorum.data.packers import Entry
 
-from ..setsum.digits import Digits, encode_png, format_sample_key
+from ..setsum.digits import Digits, format_sample_key
 
 CELL_PIXELS = 24
 CELLS_PER_SIDE = 4

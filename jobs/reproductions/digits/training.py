@@ -13,11 +13,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pixel_quorum.core.system.torch_state import seed_host_generator
+from pixel_quorum.core.system.torch_state import seed_host_generator, use_one_thread
 from pixel_quorum.errors import UsageError
 from pixel_quorum.models.transformers_utils import use_transformers
 
-from ...training.loop import OneCycleOptimiser, check_training_settings, use_one_thread
+from ...training.loop import OneCycleOptimiser, check_training_settings
 from ..setsum.digits import Digits
 from .images import (
     CELL_PIXELS,

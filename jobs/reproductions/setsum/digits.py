@@ -5,13 +5,12 @@ labels range from 0 to 30. The digits are scikit-learn's 1,797 images of 8 x 8 p
 image appears in both the training composites and the test composites.
 """
 
-import io
 from collections.abc import Iterator
 from dataclasses import dataclass
 
 import numpy as np
-from PIL import Image
 
+from pixel_quorum.data.encoding import encode_png
 from pixel_quorum.data.packers import Entry
 
 TILE_PIXELS = 8
@@ -87,13 +86,6 @@ class DigitComposites:
     def class_names(self) -> list[str]:
         """Return the possible sums as text."""
         return [str(total) for total in range(N_CLASSES)]
-
-
-def encode_png(pixels: np.ndarray) -> bytes:
-    """Encode a uint8 image, either grey (H, W) or RGB (H, W, 3), as a PNG file."""
-    buffer = io.BytesIO()
-    Image.fromarray(pixels).save(buffer, "PNG")
-    return buffer.getvalue()
 
 
 def format_sample_key(index: int) -> str:

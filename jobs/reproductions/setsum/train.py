@@ -17,9 +17,9 @@ from torch.nn.functional import cross_entropy
 
 from pixel_quorum.core.storage import write_output
 from pixel_quorum.core.system.progress_bars import open_progress_bar
-from pixel_quorum.core.system.torch_state import seed_host_generator
+from pixel_quorum.core.system.torch_state import seed_host_generator, use_one_thread
 
-from ...training.loop import OneCycleOptimiser, check_training_settings, use_one_thread
+from ...training.loop import OneCycleOptimiser, check_training_settings
 from .digits import N_CLASSES, N_TILES, Digits, compute_set_sum
 from .model import build_network, normalise_composites
 

@@ -116,10 +116,6 @@ class DecisionQuestion:
         """The columns that must be read to compare the two methods."""
         return [*IMAGE_COLUMNS, *ROW_COLUMNS, self.quantity]
 
-    def is_about(self, row: Mapping[str, Any]) -> bool:
-        """Check whether a row has the objective and one of the two methods."""
-        return row["method"] in (self.method, self.against) and row["objective"] == self.objective
-
 
 @dataclass(kw_only=True)
 class PairedResults:
@@ -146,8 +142,9 @@ class PairedResults:
         Raises:
             UsageError: If the rows of a method are estimates, or lack the quantity.
         """
+        methods = (self.question.method, self.question.against)
         for row in rows.to_pylist():
-            if self.question.is_about(row):
+            if row["method"] in methods and row["objective"] == self.question.objective:
                 self._add_row(row)
 
     def compute_gains(self, order: Sequence[ImageName]) -> np.ndarray:

@@ -19,17 +19,8 @@ Shared modules:
 Each other module implements one metric. `regions` is the default.
 """
 
-from .importance import compute_pixel_importance, compute_player_importance
-from .measures import BaseMetric, Measure
-from .protocol import Metric, MetricTask
-from .replay_cache import play_once
+from .importance import compute_player_importance
+from .measures import Measure
+from .protocol import Metric
 
-__all__ = [
-    "BaseMetric",
-    "Measure",
-    "Metric",
-    "MetricTask",
-    "compute_pixel_importance",
-    "compute_player_importance",
-    "play_once",
-]
+__all__ = ["Measure", "Metric", "compute_player_importance"]

@@ -23,8 +23,8 @@ from ...inference.players import View
 from ...models import Model
 from ..methods import Attribution
 from ..methods.user_calls import UserCallProgram, call_user_function
-from .heatmap_scales import HeatmapScale, apply_heatmap_scale
-from .importance import compute_pixel_importance
+from .direction import AREA_PREFIXES
+from .importance import HeatmapScale, apply_heatmap_scale, compute_pixel_importance
 from .labels import read_labels
 from .masks import MaskReader
 from .measures import (
@@ -40,11 +40,6 @@ from .quantus_objects import QuantusMetric, adapt_network, list_quantus_classes
 
 INPUT_NAMES = ("model", "images", "targets", "heatmaps")
 """The positional arguments of a metric's function."""
-CURVE_MEASURE_PREFIXES = tuple(
-    f"{area}_{quantity}"
-    for area in ("auc", "mean")
-    for quantity in ("probability", "log_odds", "logit", "top1", "accuracy", "output")
-)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -96,11 +91,7 @@ class FunctionMetric(MaskReader, UserFunction, place="metric"):
     def measure(self) -> str:
         """The metric's name, with a prefix if reports would take it for a built-in measure."""
         is_taken = self.name in find_builtin_metrics()
-        return (
-            f"own_{self.name}"
-            if is_taken or self.name.startswith(CURVE_MEASURE_PREFIXES)
-            else self.name
-        )
+        return f"own_{self.name}" if is_taken or self.name.startswith(AREA_PREFIXES) else self.name
 
     @property
     def more_is_better(self) -> Directions:

@@ -1,5 +1,7 @@
 """Read the importance of each player or pixel from any kind of explanation."""
 
+from typing import Literal
+
 import numpy as np
 import torch
 from torch import Tensor
@@ -8,6 +10,8 @@ from ...inference.game import Game
 from ...inference.players import compute_rank_scores, upsample_heatmap
 from ..methods import Attribution
 from ..methods.base import rank_players
+
+HeatmapScale = Literal["raw", "unit", "rank"]
 
 
 def compute_player_importance(attribution: Attribution, n_players: int) -> Tensor:
@@ -73,3 +77,14 @@ def scale_heatmap(heatmap_HW: Tensor) -> Tensor:
     """Map the minimum to 0 and the maximum to 1, in float64. A constant heatmap becomes 0."""
     shifted_HW = heatmap_HW.double() - heatmap_HW.min()
     return shifted_HW / (float(shifted_HW.max()) or 1)
+
+
+def apply_heatmap_scale(heatmap_HW: Tensor, scale: HeatmapScale) -> Tensor:
+    """Return a heatmap unchanged, stretched to the range from 0 to 1, or as ranks in that range."""
+    if scale == "raw":
+        return heatmap_HW
+    if scale == "unit":
+        return scale_heatmap(heatmap_HW)
+    _, index_HW, count_U = heatmap_HW.unique(return_inverse=True, return_counts=True)
+    rank_U = count_U.cumsum(0).double() - (count_U + 1) / 2  # Equal values share their mean rank.
+    return rank_U[index_HW] / max(1, heatmap_HW.numel() - 1)

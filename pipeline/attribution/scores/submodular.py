@@ -12,7 +12,7 @@ from ...errors import UsageError
 from ...inference.game import Coalitions, Game, Objective, Outputs, Query
 from ...models import Model
 from .base import SetValues
-from .terms import Term, TermInputs, TermRequirement
+from .terms.base import Term, TermInputs, TermRequirement
 from .terms.collaboration import Collaboration
 from .terms.confidence import Confidence
 from .terms.consistency import Consistency

@@ -16,7 +16,7 @@ from ..scores.curve import compute_sigmoid
 from .base import SearchResult, Stop
 from .candidates import argmax_with_ties, argsort_descending, build_candidate_sets
 from .probe_error import ProbeErrorFilter
-from .probes import Probe
+from .probes.base import Probe
 from .probes.stale import Stale
 from .walk import Walk
 

@@ -9,13 +9,13 @@ from typing import ClassVar
 
 import numpy as np
 import torch
-from PIL import Image
 from torch import Tensor
 from torch.nn.functional import interpolate
 
 from ...core.storage import RowKind
 from ...data import SampleRef
 from ...data.content import have_different_inputs
+from ...data.encoding import encode_png
 from ...inference.game.session import EngineCoroutine
 from ...inference.players import View
 from ...models.outputs import NON_FINITE_LOGITS_MESSAGE, describe_non_finite_logits
@@ -24,7 +24,7 @@ from ...studies.base.work import Row
 from ..findings.base.editor import UNUSED_EDITS, Pair, RepairImages
 from ..findings.base.work import StepWork
 from ..findings.editing.class_probe import ClassProbe
-from ..findings.editing.tiles import TILE_SIDE_PIXELS, encode_png
+from ..findings.editing.tiles import TILE_SIDE_PIXELS
 from ..findings.first_pass.duplicates import make_thumbnail
 from ..findings.first_pass.image_properties import describe_scores
 from ..findings.first_pass.work import look_up_prediction
@@ -192,7 +192,7 @@ class TrainingImageWork(PlannedWork):
                     edited.append((edit.finding, name, get_class(owner), pixels_CHW.clamp(*limits)))
         training_images = [
             {"finding": finding_id, "edit": name, "label": label}
-            | {"png": encode_png(Image.fromarray(image.with_image(edited_CHW).pixels_HWC))}
+            | {"png": encode_png(image.with_image(edited_CHW).pixels_HWC)}
             for finding_id, name, label, edited_CHW in edited
         ]
         return [{"training_images": training_images, "evaluations": 0, "seconds": 0.0}]

@@ -12,18 +12,11 @@ from .building import (
     find_unknown_argument,
     get_argument_types,
 )
-from .fingerprints import (
-    compute_fingerprint,
-    describe_component,
-    get_class_path,
-    get_component_id,
-)
-from .limits import ADDED_LATER
+from .fingerprints import compute_fingerprint, describe_component, get_class_path
 from .names import format_with_changed_settings, get_component_name
 from .suggestions import find_similar_names, suggest_names
 
 __all__ = [
-    "ADDED_LATER",
     "build_component",
     "build_from_settings",
     "check_plugins",
@@ -35,7 +28,6 @@ __all__ = [
     "format_with_changed_settings",
     "get_argument_types",
     "get_class_path",
-    "get_component_id",
     "get_component_name",
     "suggest_names",
 ]

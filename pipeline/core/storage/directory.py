@@ -228,7 +228,9 @@ class RunDir(Storage):
 
         def read_and_apply(path: str) -> Result:
             """Read one Parquet file, and pass its name and table to `function`."""
-            return function(posixpath.basename(path), self._read_with_schema(path, schema))
+            table = self.read_part(path, schema.names)
+            table = parts.merge_tables([(path, table)], schema, exact_schema=True)
+            return function(posixpath.basename(path), table)
 
         return self.map_part_paths(read_and_apply, part_names)
 
@@ -280,11 +282,6 @@ class RunDir(Storage):
     def _select_schema(self, columns: Sequence[str]) -> pa.Schema:
         """Return the kind's schema reduced to some columns."""
         return pa.schema([self.kind.schema.field(name) for name in columns])
-
-    def _read_with_schema(self, path: str, schema: pa.Schema) -> pa.Table:
-        """Read a part, which is one finished Parquet file of rows, with exactly this schema."""
-        table = self.read_part(path, schema.names)
-        return parts.merge_tables([(path, table)], schema, exact_schema=True)
 
 
 def _keep_wanted(batch: pa.Table, fingerprint: str, columns: Sequence[str]) -> pa.Table:

@@ -3,12 +3,10 @@
 import hashlib
 from collections import defaultdict
 from collections.abc import Collection, Mapping
-from functools import partial
 from typing import Any
 
 import pyarrow as pa
 
-from ..system.retry import call_with_retries
 from . import parts
 from .directory import RunDir
 from .footers import select_provenances
@@ -35,7 +33,7 @@ def copy_rows(source: RunDir, fingerprints: Collection[str], destination: RunDir
             own = [name_methods(provenances[x], methods_by_number[x]) for x in numbers]
             content = parts.serialize_table(parts.set_provenances(rows, own))
             name = f"copy-{numbers[-1]:06}-{hashlib.sha256(content).hexdigest()[:24]}.parquet"
-            call_with_retries(partial(destination.write, destination.get_part_path(name), content))
+            destination.write_with_retries(destination.get_part_path(name), content)
 
     source.map_part_paths(copy_part, source.list_parts())
 

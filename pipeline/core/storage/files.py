@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any
+from typing import Any, cast
 
 import fsspec
 
@@ -90,6 +90,10 @@ class Storage:
             return names
         return [name for name in names if not TEMPORARY_NAME_PATTERN.fullmatch(name)]
 
+    def read_with_retries(self, path: str) -> bytes:
+        """Return the content of a file, or raise FileNotFoundError."""
+        return cast(bytes, call_with_retries(lambda: self.fs.cat_file(path)))
+
     def read_optional_json[Container](
         self, name: str, container: Callable[[], Container], *, rebuilt_by: str = ""
     ) -> Container:
@@ -101,8 +105,7 @@ class Storage:
         path = self.path(name)
         empty = container()
         try:
-            raw: Any = call_with_retries(lambda: self.fs.cat_file(path))
-            content = load_json(raw)
+            content = load_json(self.read_with_retries(path))
             if isinstance(content, type(empty)):
                 return content
             problem = f"it holds no {type(empty).__name__}"
@@ -132,6 +135,10 @@ class Storage:
             self.written_files.write(name, content)
         else:
             self.overwrite(path, content)
+
+    def write_with_retries(self, path: str, content: bytes) -> None:
+        """Call `write` again while the storage fails, for a file that a run cannot do without."""
+        call_with_retries(lambda: self.write(path, content))
 
     def overwrite(self, path: str, content: bytes) -> None:
         """Write a file that the caller knows to be ours or absent. It gets no receipt."""
@@ -163,7 +170,7 @@ class Storage:
                 os.makedirs(posixpath.dirname(new_path), exist_ok=True)
                 os.replace(path, new_path)
                 return
-        content: Any = call_with_retries(lambda: self.fs.cat_file(path))
+        content = self.read_with_retries(path)
         call_with_retries(lambda: self.overwrite(new_path, content))
         self.delete(path)
 

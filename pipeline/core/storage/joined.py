@@ -8,7 +8,6 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ..system.retry import call_with_retries
 from .files import Storage
 
 DATASETS_FILE = "scope/joined-datasets.json"
@@ -29,7 +28,7 @@ class JoinedDatasets:
     def save(self, directory: Storage) -> None:
         """Write the record."""
         content = json.dumps(self._pairs).encode()
-        call_with_retries(lambda: directory.write(directory.path(DATASETS_FILE), content))
+        directory.write_with_retries(directory.path(DATASETS_FILE), content)
 
     def get(self, stored: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the joined settings of a data set, which may be its stored ones."""

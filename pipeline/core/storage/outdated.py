@@ -10,7 +10,6 @@ from collections.abc import Collection, Container, Mapping
 import numpy as np
 import pyarrow as pa
 
-from ..system.retry import call_with_retries
 from .directory import RunDir
 from .parts import find_distinct_rows
 
@@ -102,7 +101,7 @@ class OutdatedRows:
         """Write the record to the run directory if it has changed."""
         content = self._encode()
         if content != self._saved:
-            call_with_retries(lambda: self._run.write(self._run.path(self._file_name), content))
+            self._run.write_with_retries(self._run.path(self._file_name), content)
             self._saved = content
 
     def _encode(self) -> bytes:

@@ -157,20 +157,14 @@ def open_part(fs: fsspec.AbstractFileSystem, path: str) -> Iterator[pq.ParquetFi
     except UsageError:
         raise
     except (pa.ArrowException, OSError, ValueError) as error:  # ValueError: bad UTF-8 or JSON.
-        if _is_storage_failure(error):
+        # Arrow raises OSError for a corrupt file too. Storage errors have an errno, except that
+        # object stores report a missing file without one.
+        if isinstance(error, FileNotFoundError) or (isinstance(error, OSError) and error.errno):
             raise
         raise UsageError(
             f"{path} is not a readable Parquet file ({format_one_line(error)}). Remove it and run "
             "the command again."
         ) from None
-
-
-def _is_storage_failure(error: Exception) -> bool:
-    """Distinguish an error of the storage from an OSError that Arrow raises for a corrupt file."""
-    # Storage errors have an errno, except that object stores report a missing file without one.
-    return isinstance(error, FileNotFoundError) or (
-        isinstance(error, OSError) and bool(error.errno)
-    )
 
 
 def read_table(

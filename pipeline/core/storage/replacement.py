@@ -13,13 +13,11 @@ import json
 import posixpath
 import uuid
 from collections.abc import Sequence
-from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
 from ...errors import UsageError
-from ..system.retry import call_with_retries
 from . import parts
 from .directory import RunDir
 
@@ -37,10 +35,10 @@ def replace_parts(run: RunDir, old: Sequence[str], rows: pa.Table | None) -> Non
         # The random name can never belong to another part, so its existence proves this write.
         new.append(f"{parts.get_part_prefix(rows)}-{uuid.uuid4().hex[:24]}.parquet")
     plan = json.dumps({"old": list(old), "new": new}, indent=1).encode()
-    call_with_retries(lambda: run.write(_get_plan_path(run), plan))
+    run.write_with_retries(_get_plan_path(run), plan)
     if rows is not None:
         content = parts.serialize_table(rows)
-        call_with_retries(lambda: run.write(run.get_part_path(new[0]), content))
+        run.write_with_retries(run.get_part_path(new[0]), content)
     recover_rewrite(run)
 
 
@@ -78,8 +76,7 @@ def _read_plan(run: RunDir) -> tuple[list[str], list[str]] | None:
     """Return the names of the old and new Parquet files of the pending rewrite, or else None."""
     path = _get_plan_path(run)
     try:
-        raw: Any = call_with_retries(lambda: run.fs.cat_file(path))
-        plan = json.loads(raw)
+        plan = json.loads(run.read_with_retries(path))
         old, new = plan["old"], plan["new"]
         if any(posixpath.basename(name) != name for name in [*old, *new]):
             raise ValueError("a part's name contains a directory")

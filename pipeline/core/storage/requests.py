@@ -13,7 +13,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...migrations import requests as earlier
-from ..system.retry import call_with_retries
 from .directory import RunDir
 from .outdated import SCOPE_FOLDER
 from .provenance import StoredSettings, keep_distinct_settings
@@ -102,7 +101,7 @@ def save_requests(run: RunDir, requests: Sequence[RequestedResult]) -> None:
         entries.append(vars(request) | {"selection": vars(request.selection), "images": number})
     record = {"requests": entries, "images": images}
     content = json.dumps(record, default=lambda keys: keys.to_pylist()).encode()
-    call_with_retries(lambda: run.write(run.path(_name_file(run)), content))
+    run.write_with_retries(run.path(_name_file(run)), content)
 
 
 def add_requests(

@@ -20,7 +20,6 @@ import pyarrow.compute as pc
 
 from ...errors import UsageError
 from ...migrations.provenance import upgrade_provenance
-from ..system.retry import call_with_retries
 from . import parts
 from .directory import RunDir
 from .files import Storage
@@ -98,7 +97,7 @@ class RowScope:
         record = {"study": run.kind.stored_name, "entries": entries, "samples": samples}
         record |= {"join": True} if is_join else {}
         content = json.dumps(record, default=lambda keys: keys.to_pylist()).encode()
-        call_with_retries(lambda: run.write(run.path(LAST_SCOPE_FILE), content))
+        run.write_with_retries(run.path(LAST_SCOPE_FILE), content)
 
 
 @dataclass(frozen=True)

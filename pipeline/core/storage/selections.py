@@ -16,7 +16,6 @@ import pyarrow.compute as pc
 from ...errors import UsageError
 from ..components.options import read_options
 from ..system.counts import format_count, join_words
-from ..system.retry import call_with_retries
 from .directory import RunDir
 from .files import Storage
 from .outdated import SCOPE_FOLDER
@@ -234,7 +233,7 @@ def record_coverages(directory: Storage, coverages: Mapping[Selection, Coverage]
     """Add to the record of a directory. The caller must hold its lock."""
     merged = {**load_coverages(directory), **coverages}
     content = json.dumps([[asdict(x), asdict(y)] for x, y in merged.items()]).encode()
-    call_with_retries(lambda: directory.write(directory.path(COVERAGE_FILE), content))
+    directory.write_with_retries(directory.path(COVERAGE_FILE), content)
 
 
 class SelectionHistory:

@@ -138,7 +138,7 @@ def write_part(
     if fingerprints is not None:
         rows = extract_rows(rows, fingerprints)
     content = parts.serialize_table(rows.sort_by(parts.IMAGE_SORT_KEYS))
-    call_with_retries(lambda: run.write(run.get_part_path(part), content))
+    run.write_with_retries(run.get_part_path(part), content)
 
 
 def _assign_groups_to_parts(

@@ -9,11 +9,9 @@ import json
 import math
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
-from functools import partial
-from typing import Any, Literal
+from typing import Literal
 
 from ..components.user_code.functions import CODE_FOLDER
-from ..system.retry import call_with_retries
 from .files import Storage
 
 RECORD = f"{CODE_FOLDER}/trials.json"
@@ -94,10 +92,9 @@ def read_trial_image(directory: Storage, image: str) -> bytes | None:
     """Return a stored input, or None if it has been deleted."""
     path = directory.path(CODE_FOLDER, "trials", f"{image}.pt")
     try:
-        content: Any = call_with_retries(lambda: directory.fs.cat_file(path))
+        return directory.read_with_retries(path)
     except FileNotFoundError:
         return None
-    return content
 
 
 def save_trials(
@@ -118,7 +115,7 @@ def save_trials(
     if (record := {**stored, **trials}) != stored:
         files[RECORD] = json.dumps(record, default=asdict).encode()
     for name, content in files.items():
-        call_with_retries(partial(directory.write, directory.path(name), content))
+        directory.write_with_retries(directory.path(name), content)
 
 
 def copy_trials(source: Storage, destination: Storage) -> None:

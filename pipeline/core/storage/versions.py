@@ -17,7 +17,6 @@ import pyarrow as pa
 
 from ..components import compute_fingerprint
 from ..components.user_code.functions import CODE_FOLDER
-from ..system.retry import call_with_retries
 from . import parts
 from .directory import RunDir
 from .extracts import extract_rows, name_methods
@@ -96,7 +95,7 @@ class VersionRecord:
         """Write the record."""
         record = {name: getattr(self, name) for name in ("current", "previous", "shelved", "parts")}
         content = json.dumps(record, default=asdict, indent=1).encode()
-        call_with_retries(lambda: self._run.write(self._run.path(self._file_name), content))
+        self._run.write_with_retries(self._run.path(self._file_name), content)
 
     def open_shelf(self, version: RowVersion) -> RunDir:
         """Open the shelved rows of a version, of which there may be none."""
@@ -192,4 +191,4 @@ def _write_part(run: RunDir, rows: pa.Table) -> None:
     """Write a part under the hash of its content, so that a repetition adds no rows."""
     content = parts.serialize_table(rows)
     name = f"{parts.get_part_prefix(rows)}-{hashlib.sha256(content).hexdigest()[:24]}.parquet"
-    call_with_retries(lambda: run.write(run.get_part_path(name), content))
+    run.write_with_retries(run.get_part_path(name), content)

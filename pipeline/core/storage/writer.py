@@ -8,13 +8,11 @@ import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Any
 
 import pyarrow as pa
 
 from ...migrations.version2 import name_staged_parts
-from ..system.retry import call_with_retries
 from . import parts, staging
 from .directory import RunDir
 from .footers import build_footer, select_provenances
@@ -75,7 +73,7 @@ class Writer:
         footer = build_footer(select_provenances(provenances, fingerprints))
         table = parts.build_table(rows, footer, self.run.kind.schema)
         path = staging.get_group_path(self.run, self.name, self._last_group + 1)
-        call_with_retries(partial(self.run.write, path, parts.serialize_table(table)))
+        self.run.write_with_retries(path, parts.serialize_table(table))
         self._last_group += 1
         self.n_staged_rows += len(rows)
         self._n_staged_bytes += table.get_total_buffer_size()
@@ -117,7 +115,7 @@ def register_writer(run: RunDir) -> str:
     """
     name = uuid.uuid4().hex[:12]
     # Nobody competes for this name, and a repeated conditional write would fail on its own file.
-    call_with_retries(lambda: run.write(staging.get_claim_path(run, name, 0), b"{}"))
+    run.write_with_retries(staging.get_claim_path(run, name, 0), b"{}")
     return name
 
 

@@ -155,8 +155,7 @@ class WrittenFiles:
     def _read(self, name: str) -> bytes | None:
         with suppress(FileNotFoundError, IsADirectoryError, NotADirectoryError):
             path = self._storage.path(name)
-            content: Any = call_with_retries(lambda: self._storage.fs.cat_file(path))
-            return content
+            return self._storage.read_with_retries(path)
         return None
 
 

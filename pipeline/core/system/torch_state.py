@@ -81,6 +81,21 @@ def preserve_torch_settings() -> Iterator[None]:
             write(value)
 
 
+@contextmanager
+def use_one_thread() -> Iterator[None]:
+    """Limit PyTorch to one CPU thread within the block.
+
+    Small networks gain nothing from more threads, which wait for each other on busy cores. With one
+    thread, sums also do not depend on the number of cores.
+    """
+    n_threads = torch.get_num_threads()
+    torch.set_num_threads(1)
+    try:
+        yield
+    finally:
+        torch.set_num_threads(n_threads)
+
+
 def set_default_dtype(dtype: torch.dtype) -> ExitStack:
     """Set the dtype of new floating-point tensors for the whole process.
 
@@ -99,12 +114,7 @@ def set_float32_precision(device_type: str) -> ExitStack:
     """
     backends: Any = torch.backends
     undo = ExitStack()
-    if not hasattr(backends, "fp32_precision"):  # PyTorch before 2.9 has only the older switches.
-        undo.callback(torch.set_float32_matmul_precision, torch.get_float32_matmul_precision())
-        undo.callback(setattr, backends.cudnn, "allow_tf32", backends.cudnn.allow_tf32)
-        torch.set_float32_matmul_precision("highest")
-        backends.cudnn.allow_tf32 = False
-    elif device_type == "cuda":
+    if device_type == "cuda":
         _set_older_matmul_switch(undo)
         _set_older_cudnn_switch(undo)
         # `cudnn` is the parent of the other switches. They follow it unless they have been set, and
@@ -136,12 +146,9 @@ def _list_settings() -> list[tuple[Callable[[], Any], Callable[[Any], Any]]]:
     backends: Any = torch.backends
     cudnn, mkldnn = backends.cudnn, backends.mkldnn
     attributes = [(cudnn, name) for name in ("enabled", "benchmark", "deterministic", "allow_tf32")]
-    attributes.append((mkldnn, "enabled"))
-    switches: tuple[Any, ...] = ()
-    if hasattr(backends, "fp32_precision"):
-        attributes.append((backends, "fp32_precision"))
-        switches = (cudnn, backends.cuda.matmul, cudnn.conv, cudnn.rnn)
-        switches += (mkldnn.matmul, mkldnn.conv, mkldnn.rnn)
+    attributes += [(mkldnn, "enabled"), (backends, "fp32_precision")]
+    switches = [cudnn, backends.cuda.matmul, cudnn.conv, cudnn.rnn]
+    switches += [mkldnn.matmul, mkldnn.conv, mkldnn.rnn]
     return [
         (torch.get_default_dtype, torch.set_default_dtype),
         (torch.get_num_threads, torch.set_num_threads),

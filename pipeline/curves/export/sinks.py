@@ -1,6 +1,5 @@
 """Store maps as one file each, or in Zarr arrays. `MapWriter` can use either sink."""
 
-import io
 import threading
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -15,6 +14,7 @@ from ...core.storage import Storage
 from ...core.storage.written_files import ForeignFileError
 from ...core.system.file_names import escape_name, key_to_path, shard_to_name
 from ...core.system.retry import call_with_retries
+from ...data.encoding import encode_npy, encode_png
 from ...errors import UsageError
 from ...migrations.records import find_escaped_map
 from .index import OTHER_DESTINATION_HINT, IndexEntry, MapIndex
@@ -50,7 +50,7 @@ class FileSink:
 
     def put(self, entry: IndexEntry, values: np.ndarray) -> list[IndexEntry]:
         """Write one map, and return its entry with the size of the file."""
-        content = _encode_npy(values) if self._extension == "npy" else _encode_png(values)
+        content = encode_npy(values) if self._extension == "npy" else _encode_png(values)
         destination, path = self._destination, self._destination.path(entry.path)
         with wrap_write_errors(destination, path):
             # The index is the receipt of a map, but it lacks the last maps of a killed export.
@@ -72,13 +72,6 @@ class FileSink:
         """Do nothing, because files need no clean-up at the end of an export."""
 
 
-def _encode_npy(values: np.ndarray) -> bytes:
-    """Return an array in NumPy's file format."""
-    buffer = io.BytesIO()
-    np.save(buffer, values)
-    return buffer.getvalue()
-
-
 def _encode_png(values: np.ndarray) -> bytes:
     """Return values between 0 and 1 as a PNG. A heatmap is grey, with NaN as transparency."""
     if values.ndim == 2 and np.isnan(values).any():
@@ -86,9 +79,7 @@ def _encode_png(values: np.ndarray) -> bytes:
     mode = "L" if values.ndim == 2 else PNG_MODES_BY_CHANNELS[values.shape[2]]
     levels = (values.clip(0, 1) * 255).round().astype(np.uint8)
     height, width = levels.shape[:2]
-    buffer = io.BytesIO()
-    Image.frombytes(mode, (width, height), levels.tobytes()).save(buffer, "PNG")
-    return buffer.getvalue()
+    return encode_png(Image.frombytes(mode, (width, height), levels.tobytes()))
 
 
 class ZarrSink:

@@ -5,14 +5,13 @@ from contextlib import contextmanager
 
 from ...core.storage import Storage
 from ...core.system.error_messages import end_sentence, format_one_line
-from ...core.system.retry import call_with_retries
 from ...errors import RunError, UsageError
 
 
 def write_file(destination: Storage, path: str, content: bytes) -> None:
     """Write a file at its full `path`, with retries, and raise `RunError` if that fails."""
     with wrap_write_errors(destination, path):
-        call_with_retries(lambda: destination.write(path, content))
+        destination.write_with_retries(path, content)
 
 
 @contextmanager

@@ -11,7 +11,6 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from functools import partial
 
 import numpy as np
 import pyarrow as pa
@@ -21,7 +20,6 @@ from ...core.storage.files import TEMPORARY_NAME_PATTERN
 from ...core.storage.replacement import remove_rows_from_part
 from ...core.system.counts import format_count
 from ...core.system.progress_bars import show_progress
-from ...core.system.retry import call_with_retries
 from ...errors import RunError, UsageError
 from ...runtime.run.reuse.stamps import ShardStamps
 from ...studies.base.differences import compute_identity
@@ -146,7 +144,7 @@ def copy_rows(
             names = pa.array(model.values, pa.string()).take(model.code_N[rows])
             table = table.set_column(table.column_names.index("model"), "model", names)
             content = parts.serialize_table(table.filter(copied_N[rows]))
-        call_with_retries(partial(target.write, new_path, content))
+        target.write_with_retries(new_path, content)
 
     with (
         show_progress("copied", len(files), "files") as on_progress,

@@ -4,7 +4,6 @@ import os
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 from itertools import chain
-from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -16,7 +15,6 @@ from ...core.storage.scope import load_last_scope, was_joined_last
 from ...core.storage.trials import read_trials
 from ...core.storage.versions import RowVersion, VersionRecord
 from ...core.system.credentials import redact_secrets
-from ...core.system.retry import call_with_retries
 from ...data.locations import translate_storage_errors
 from ...data.patterns import NoMatchError, expand_braces, expand_glob, is_glob_pattern
 from ...errors import UsageError
@@ -123,8 +121,7 @@ class Directory:
 
     def read_file(self, *path: str) -> bytes:
         """Return the content of a file, or raise FileNotFoundError."""
-        content: Any = call_with_retries(lambda: self.run.fs.cat_file(self.run.path(*path)))
-        return content
+        return self.run.read_with_retries(self.run.path(*path))
 
     def _index_part(self, name: str, rows: pa.Table) -> tuple[str, pa.Table]:
         names = ["fingerprint", "order_fingerprint"]

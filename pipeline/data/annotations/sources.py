@@ -15,6 +15,7 @@ from ..packers.boxes.columns import read_box_list
 from ..packers.boxes.coordinates import BoxConvention
 from ..packers.boxes.records import BoxSet
 from ..parsing.strings import normalize_name
+from ..parsing.text_reading import read_text_start
 from .coco import is_coco_file, read_coco
 from .tool_exports import Tool, identify_tool, read_tool_export
 from .voc import is_voc_file, read_voc
@@ -104,7 +105,7 @@ def _read_path(path: Path, convention: BoxConvention, encoding: str | None) -> l
         return [read_tool_export(tool, path.parent, [path])]
     if suffix == ".xml":
         return [read_voc(path.parent, [path], convention)]
-    if suffix == ".json" and not _is_json_list(path):
+    if suffix == ".json" and not read_text_start(path, 256).startswith(b"["):  # A list has rows.
         return [read_coco(path, convention)]
     return [read_box_list(path, convention, encoding)]
 
@@ -234,9 +235,3 @@ def _list_yolo_files(root: Path) -> list[Path]:
         if file.name not in NAME_FILES
         and ("labels" in (root.name, *file.relative_to(root).parts) or is_yolo_file(file))
     ]
-
-
-def _is_json_list(path: Path) -> bool:
-    """Return whether a JSON file starts with a list, which has one object per row."""
-    with path.open("rb") as file:
-        return file.read(256).lstrip(b"\xef\xbb\xbf\xff\xfe\0 \t\r\n").startswith(b"[")

@@ -5,7 +5,7 @@ counts as finished if the index file beside it records the digest of the same pl
 interrupted packing can be resumed.
 """
 
-from .planning import PackingPlan, ShardPlan, plan_packing
+from .planning import PackingPlan, plan_packing
 from .writing import pack_shards
 
-__all__ = ["PackingPlan", "ShardPlan", "pack_shards", "plan_packing"]
+__all__ = ["PackingPlan", "pack_shards", "plan_packing"]

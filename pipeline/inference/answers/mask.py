@@ -1,15 +1,14 @@
 """Explain one region of a segmenter: is the region still assigned to its class?"""
 
-import io
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
 import torch
-from PIL import Image
 from torch import Tensor
 
 from ...core.components import limits
 from ...core.components.limits import at_least, setting
+from ...data.encoding import encode_png
 from ...errors import UsageError
 from ...models import Model
 from ...models.tasks.segmenters import MaskQuestion, compute_cell_weights, predict_pixel_classes
@@ -81,7 +80,7 @@ class Mask:
         predicted_classes = _rank_classes_by_size(predicted_HW, background)
         columns = {
             "answer": self.kind,
-            "region": _encode_png(region_HW),
+            "region": encode_png(region_HW.cpu().numpy(), optimize=True),
             "target": label,
             "prediction": predicted_classes[0] if predicted_classes else None,
         }
@@ -145,10 +144,3 @@ def _rank_classes_by_size(class_HW: Tensor, background: int | None) -> list[int]
     order_K = pixel_counts_K.argsort(descending=True, stable=True)
     n_present = int((pixel_counts_K > 0).sum())
     return order_K[:n_present].tolist()
-
-
-def _encode_png(region_HW: Tensor) -> bytes:
-    """Encode a boolean map as a black-and-white PNG in which the region is white."""
-    buffer = io.BytesIO()
-    Image.fromarray(region_HW.cpu().numpy()).save(buffer, "PNG", optimize=True)
-    return buffer.getvalue()

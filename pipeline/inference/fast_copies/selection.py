@@ -10,8 +10,7 @@ import logging
 import os
 import platform
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from textwrap import shorten
 from typing import NamedTuple
 
@@ -21,6 +20,7 @@ from torch import Tensor
 
 from ...core.components import compute_fingerprint
 from ...core.system.files import write_atomically
+from ...core.system.torch_state import use_one_thread
 from ...errors import UsageError
 from ...models import Model
 from ...models.questions import QuestionNetwork
@@ -284,7 +284,7 @@ class _Trial:
             self._compute_logits(model, [batch])
             return clock() - start
 
-        with _use_one_thread():
+        with use_one_thread():
             rounds = [
                 (measure_seconds(self._model), measure_seconds(fast_model))
                 for _ in range(TIMED_ROUNDS)
@@ -306,17 +306,6 @@ def _require_speedup(record: float | str) -> float:
     if record < MIN_SPEEDUP:
         raise _RejectedCopyError(f"is not fast enough ({record:.1f} times the speed of fp32)")
     return record
-
-
-@contextmanager
-def _use_one_thread() -> Iterator[None]:
-    """Limit PyTorch to one thread for the duration of the block."""
-    n_threads = torch.get_num_threads()
-    torch.set_num_threads(1)
-    try:
-        yield
-    finally:
-        torch.set_num_threads(n_threads)
 
 
 def _describe_machine(device: torch.device) -> str:

@@ -4,19 +4,12 @@
 `PixelMasking`. `token_drop` removes the tokens of a Vision Transformer instead.
 """
 
-from .batch_budget import (
-    PIXELS_PER_TOKEN,
-    WholeImageProgram,
-    count_gradient_tokens,
-    count_image_tokens,
-)
-from .pixel_masking import ImageWithFill, PixelMasking
+from .batch_budget import WholeImageProgram, count_gradient_tokens, count_image_tokens
+from .pixel_masking import PixelMasking
 from .protocol import ImageCoalitions, Masking
 
 __all__ = [
-    "PIXELS_PER_TOKEN",
     "ImageCoalitions",
-    "ImageWithFill",
     "Masking",
     "PixelMasking",
     "WholeImageProgram",

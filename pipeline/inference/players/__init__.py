@@ -4,12 +4,7 @@
 between players, orders and pixels.
 """
 
-from .heatmaps import (
-    decode_heatmap,
-    downsample_heatmap,
-    encode_heatmap,
-    upsample_heatmap,
-)
+from .heatmaps import decode_heatmap, downsample_heatmap, encode_heatmap, upsample_heatmap
 from .orders import (
     build_prefix_coalitions,
     compute_assigned_values,
@@ -17,12 +12,7 @@ from .orders import (
     compute_two_sided_values,
 )
 from .protocol import Players
-from .regions import (
-    build_grid_regions,
-    build_placeholder_regions,
-    compute_area_fractions,
-    renumber_regions,
-)
+from .regions import build_grid_regions, compute_area_fractions
 from .view import View, build_blank_view
 
 __all__ = [
@@ -30,7 +20,6 @@ __all__ = [
     "View",
     "build_blank_view",
     "build_grid_regions",
-    "build_placeholder_regions",
     "build_prefix_coalitions",
     "compute_area_fractions",
     "compute_assigned_values",
@@ -39,6 +28,5 @@ __all__ = [
     "decode_heatmap",
     "downsample_heatmap",
     "encode_heatmap",
-    "renumber_regions",
     "upsample_heatmap",
 ]

@@ -8,6 +8,8 @@ import torch
 from torch import Tensor
 from torch.nn.functional import adaptive_avg_pool2d, interpolate
 
+from ...data.encoding import encode_npy
+
 MAX_STORED_CELLS_PER_SIDE = 56
 """At an input size of 224, one cell of a stored heatmap covers 4 x 4 pixels."""
 
@@ -34,9 +36,7 @@ def upsample_heatmap(heat_hw: Tensor, size: Sequence[int]) -> Tensor:
 
 def encode_heatmap(heat_hw: Tensor) -> bytes:
     """Serialise a downsampled heatmap, which must be on the CPU, as a float16 .npy file."""
-    buffer = io.BytesIO()
-    np.save(buffer, heat_hw.half().numpy())
-    return buffer.getvalue()
+    return encode_npy(heat_hw.half().numpy())
 
 
 def decode_heatmap(content: bytes) -> Tensor:

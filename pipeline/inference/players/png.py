@@ -7,6 +7,8 @@ import torch
 from PIL import Image
 from torch import Tensor
 
+from ...data.encoding import encode_png
+
 
 def encode_regions(regions_HW: Tensor) -> bytes:
     """Serialise regions as a grey PNG in which the level of a pixel is its player.
@@ -15,9 +17,7 @@ def encode_regions(regions_HW: Tensor) -> bytes:
     """
     players_HW = regions_HW.numpy()
     dtype = np.uint8 if players_HW.max() < 256 else np.uint16
-    buffer = io.BytesIO()
-    Image.fromarray(players_HW.astype(dtype)).save(buffer, "PNG")
-    return buffer.getvalue()
+    return encode_png(players_HW.astype(dtype))
 
 
 def decode_regions(content: bytes) -> Tensor:

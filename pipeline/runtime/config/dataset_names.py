@@ -48,7 +48,8 @@ def separate_from_stored_datasets(
     """
     if command not in STUDY_BY_COMMAND or _has_given_name(settings["dataset"], overrides):
         return settings
-    name, old_name = _StoredDatasets(command, settings).choose_name(settings), _get_name(settings)
+    old_name = settings["dataset"]["name"]
+    name = _StoredDatasets(command, settings).choose_name(settings)
     if name != old_name:
         print(
             f"This data set is called {name} in the run directory, to keep it apart from other "
@@ -75,7 +76,7 @@ def separate_swept_datasets(command: str, sweep: Sweep, overrides: Sequence[str]
         namesakes: dict[tuple[str, str], list[int]] = {}
         for index, cell in enumerate(cells):
             if cell.error is None and _list_paths(cell.settings["dataset"]):
-                key = cell.settings["out"], _get_name(cell.settings)
+                key = cell.settings["out"], cell.settings["dataset"]["name"]
                 namesakes.setdefault(key, []).append(index)
         for indices in namesakes.values():
             group = _separate_cells(command, [cells[i].settings for i in indices], overrides)
@@ -224,10 +225,6 @@ def _list_names(dataset: Settings) -> list[str]:
             ending = re.sub(r"[^\w.-]+", "-", f"{part}-{ending}").strip("-.")
             names.append(ending if names[0] in ending else f"{ending}-{names[0]}".lstrip("-"))
     return list(dict.fromkeys(names))
-
-
-def _get_name(settings: Settings) -> str:
-    return settings["dataset"]["name"]
 
 
 def _rename(settings: Settings, name: str) -> dict[str, Any]:

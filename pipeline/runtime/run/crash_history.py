@@ -4,7 +4,6 @@ import json
 from collections.abc import Sequence
 
 from ...core.storage import Storage
-from ...core.system.retry import call_with_retries
 from .reuse.worklist import Worklist
 from .schedule import CrashBisection, Image
 
@@ -36,7 +35,7 @@ class CrashHistory:
         lone_suspects = [([locate(image)], n_deaths) for image, n_deaths in deaths.items()]
         if self._file_exists or groups or lone_suspects:
             content = json.dumps([*groups, *lone_suspects, *self._inherited]).encode()
-            call_with_retries(lambda: self.run.write(self.run.path(SUSPECTS_FILE), content))
+            self.run.write_with_retries(self.run.path(SUSPECTS_FILE), content)
             self._file_exists = True
 
     def delete(self) -> None:

@@ -3,10 +3,9 @@
 import json
 from collections.abc import Sequence
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from ...core.cell_record import CellRecord
-from ...core.system.retry import call_with_retries
 from ...errors import UsageError
 
 if TYPE_CHECKING:
@@ -22,14 +21,14 @@ def save_cell_records(storage: Storage, cells: Sequence[CellRecord]) -> None:
         for cell in [*load_cell_records(storage), *cells]
     }
     content = json.dumps({"cells": list(distinct.values())}, indent=1)
-    call_with_retries(lambda: storage.write(storage.path(CELL_RECORDS_FILE), content.encode()))
+    storage.write_with_retries(storage.path(CELL_RECORDS_FILE), content.encode())
 
 
 def load_cell_records(storage: Storage) -> list[CellRecord]:
     """Read the cells of all sweeps in a run directory. Without a sweep, the list is empty."""
     path = storage.path(CELL_RECORDS_FILE)
     try:
-        content: Any = call_with_retries(lambda: storage.fs.cat_file(path))
+        content = storage.read_with_retries(path)
         return [CellRecord(**cell) for cell in json.loads(content)["cells"]]
     except FileNotFoundError:
         return []

@@ -9,6 +9,6 @@ No model is loaded, because the recorded requests hold the fingerprints and the 
 """
 
 from .expectations import read_last_accepted_settings
-from .row_check import RowCheck, Tally, verify_run
+from .row_check import RowCheck, verify_run
 
-__all__ = ["RowCheck", "Tally", "read_last_accepted_settings", "verify_run"]
+__all__ = ["RowCheck", "read_last_accepted_settings", "verify_run"]

@@ -15,7 +15,7 @@ from pixel_quorum.attribution.methods.gradcam import GradCam
 from pixel_quorum.attribution.methods.libragrad import LibraGrad
 from pixel_quorum.attribution.methods.random import Random
 from pixel_quorum.attribution.methods.saliency import Saliency
-from pixel_quorum.attribution.metrics import compute_pixel_importance, compute_player_importance
+from pixel_quorum.attribution.metrics import compute_player_importance
 from pixel_quorum.attribution.metrics.boxes import Boxes
 from pixel_quorum.attribution.metrics.curves import compute_auc
 from pixel_quorum.attribution.metrics.direction import (
@@ -24,6 +24,7 @@ from pixel_quorum.attribution.metrics.direction import (
     get_measure_name,
     is_most_important_first,
 )
+from pixel_quorum.attribution.metrics.importance import compute_pixel_importance
 from pixel_quorum.attribution.metrics.mas import Mas, compute_aligned_curve
 from pixel_quorum.attribution.metrics.monotonicity import Monotonicity
 from pixel_quorum.attribution.metrics.mu_fidelity import MuFidelity

@@ -9,7 +9,8 @@ import pytest
 
 from pixel_quorum.attribution.methods.vit_attention import TokenHeatMap
 from pixel_quorum.attribution.metrics.curve_metric import CurveMetric
-from pixel_quorum.core.components import compute_fingerprint, describe_component, get_component_id
+from pixel_quorum.core.components import compute_fingerprint, describe_component
+from pixel_quorum.core.components.fingerprints import get_component_id
 from pixel_quorum.core.components.limits import Component
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.masking import PixelMasking

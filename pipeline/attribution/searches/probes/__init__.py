@@ -4,7 +4,3 @@ A probe does not have to be accurate. The search tracks the probe's error for ea
 fast that error changes (`pixel_quorum.attribution.searches.probe_error`). A probe is most useful if
 its errors stay similar from step to step.
 """
-
-from .base import Probe, ProbeEstimator, get_current_value
-
-__all__ = ["Probe", "ProbeEstimator", "get_current_value"]

@@ -25,13 +25,6 @@ def encode_tile(view: View, region_HW: Tensor | None = None) -> str:
     return encoding.encode_rgb_image(tile_CHW.permute(1, 2, 0).numpy())
 
 
-def encode_png(image: Image.Image) -> bytes:
-    """Return the content of a PNG file with an image."""
-    buffer = io.BytesIO()
-    image.save(buffer, "PNG")
-    return buffer.getvalue()
-
-
 def decode_tile(uri: str) -> np.ndarray:
     """Return the uint8 pixels (H, W, 3) of a picture that is stored as a data URI."""
     return np.asarray(Image.open(io.BytesIO(base64.b64decode(uri.partition(",")[2]))))

@@ -1,10 +1,9 @@
 """The user's own functions and classes: what they consist of, and how they reach the workers."""
 
-from .description import CodeDescription, describe_code
+from .description import describe_code
 from .functions import UserFunction, build_function_settings, is_reference, store_function
 
 __all__ = [
-    "CodeDescription",
     "UserFunction",
     "build_function_settings",
     "describe_code",

@@ -22,7 +22,6 @@ from weakref import WeakKeyDictionary
 
 from ....errors import UsageError
 from ...system.error_messages import translate_errors
-from ...system.retry import call_with_retries
 from ...system.variable_references import hide_variables
 from ..limits import Component
 from ..suggestions import suggest_names
@@ -317,9 +316,9 @@ def _read_snapshot(digest: str, directory: Directory) -> Snapshot:
     with translate_errors(
         f"The stored function {path} cannot be read", "Repeat the call that has stored it."
     ):
-        return Snapshot.decode(call_with_retries(lambda: directory.fs.cat_file(path)))
+        return Snapshot.decode(directory.read_with_retries(path))
 
 
 def _write_snapshot(snapshot: Snapshot, directory: Directory) -> None:
     path = directory.path(CODE_FOLDER, f"{snapshot.digest}.zip")
-    call_with_retries(lambda: directory.write(path, snapshot.encode()))
+    directory.write_with_retries(path, snapshot.encode())

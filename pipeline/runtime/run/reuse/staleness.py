@@ -240,7 +240,9 @@ class SampleComparison:
                     continue
             is_valid = current is not None and (self._is_own(row) or _is_confirmed(row, current))
             # Only a work with the same draws can tell that a row shows the right images again.
-            is_unchecked = len(draws) < len(_list_draws(row.content))
+            is_unchecked = len(draws) < sum(
+                name.startswith(DRAW_PREFIXES) for name in split_content(row.content)
+            )
             for fingerprint in fingerprints:
                 was_outdated = row.key in self._outdated.get_keys(fingerprint, row.shard)
                 if changed_draws or (is_unchecked and was_outdated) or not is_valid:
@@ -372,10 +374,6 @@ def _list_members(row: _StoredRow) -> list[str]:
         for name in names
         if name not in other_inputs and not name.startswith(_OPTIONAL_PREFIXES)
     ]
-
-
-def _list_draws(content: str | None) -> list[str]:
-    return [name for name in split_content(content) if name.startswith(DRAW_PREFIXES)]
 
 
 def _has_label(row: _StoredRow, sample: Sample) -> bool:

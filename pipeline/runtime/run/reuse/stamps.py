@@ -14,7 +14,6 @@ from collections.abc import Mapping
 
 from ....core.storage import RunDir
 from ....core.storage.outdated import SCOPE_FOLDER
-from ....core.system.retry import call_with_retries
 from ....data.shard_index import ShardIndex
 from ....data.shards import STAMP_SEPARATOR
 from ....migrations.records import SHARED_STAMPS_FILE, is_same_stamp
@@ -121,4 +120,4 @@ class ShardStamps:
     def _write(self, name: str, stamps: Mapping[str, str | int]) -> None:
         """Write stamps to a file of the run directory."""
         content = json.dumps(stamps, indent=0, sort_keys=True).encode()
-        call_with_retries(lambda: self.run.write(self.run.path(name), content))
+        self.run.write_with_retries(self.run.path(name), content)
