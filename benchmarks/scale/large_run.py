@@ -57,6 +57,8 @@ def list_model_settings(pixels: int) -> list[str]:
         *(large_table.PLUGINS, "model=module", "model.name=benchmarks.large_run.build_network"),
         f"model.kwargs.pixels={pixels}",
         f"model.preprocessing.input_size=[3,{pixels},{pixels}]",
+        "model.preprocessing.mean=[0.485,0.456,0.406]",
+        "model.preprocessing.std=[0.229,0.224,0.225]",
     ]
 
 
