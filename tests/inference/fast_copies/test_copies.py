@@ -273,3 +273,19 @@ def test_onnx_runtime_leaves_no_telemetry_files_and_no_variable(tmp_path):
     env |= {"HOME": str(tmp_path), "XDG_CACHE_HOME": str(tmp_path)}
     subprocess.run([sys.executable, "-c", code], env=env, cwd=ROOT, check=True)
     assert not list(tmp_path.rglob("*onnxruntime*"))
+
+
+def test_a_conversion_hides_the_logs_of_its_libraries_but_not_those_of_the_caller(
+    cnn, monkeypatch, caplog
+):
+    def log_and_fail(*_, **__):
+        for name in ("torch.onnx", "onnxscript.optimizer", "caller"):
+            logging.getLogger(name).error(name)
+        raise RuntimeError("The export has failed.")
+
+    monkeypatch.setattr(int8, "read_cache_file", lambda _: None)
+    monkeypatch.setattr(torch.onnx, "export", log_and_fail)
+    with pytest.raises(RuntimeError, match="The export has failed"):
+        int8.Int8Network(cnn, reads_tokens=False)
+    logging.getLogger("onnxscript.optimizer").error("afterwards")
+    assert caplog.messages == ["caller", "afterwards"]
