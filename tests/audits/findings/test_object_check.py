@@ -100,7 +100,7 @@ def test_a_mask_that_fits_images_of_two_classes_is_not_trusted(run_search, tmp_p
 @pytest.mark.parametrize("scale", [1, 0.5])
 def test_the_sheet_shows_whether_the_objects_are_hidden(run_search, tmp_path, scale):
     stored = run_search(lambda box_4, _: scale * box_4)
-    run = RunDir(str(tmp_path / "run"), EVIDENCE)
+    run = RunDir(str(tmp_path / "run-None"), EVIDENCE)
     tiles = draw_hidden_objects(run, stored)
     assert [tile["key"][0] for tile in tiles] == ["0"] * 8 + ["1"] * 8
     assert {bool(decode_tile(tile["image"]).max() < 160) for tile in tiles} == {scale == 1}
