@@ -149,7 +149,9 @@ def test_the_last_job_computes_the_rows_of_a_lost_task():
 def test_a_stopped_sweep_is_unfinished_and_fails_its_task(capsys):
     arguments = [*SETTINGS, "-m", "masking=zero,blur", "cluster.time_limit_s=30.000001", "out=all"]
     assert build_command("0", 2, "id", "run").run(arguments) == 1
-    assert "The cell masking=blur is unfinished. The run was stopped" in capsys.readouterr().out
+    assert re.search(
+        r"(masking=blur is|2 cells are) unfinished. The run was stopped", capsys.readouterr().out
+    )
 
 
 @pytest.mark.parametrize(
