@@ -64,7 +64,7 @@ def test_unusable_function_names_its_fault(tiny_model, metric, message):
 def test_function_declares_its_direction_and_never_passes_for_a_builtin_measure():
     def sparseness(heatmaps, power): ...
 
-    assert wrap_metric_function(sparseness).more_is_better == {"own_sparseness": True}
+    assert wrap_metric_function(sparseness).more_is_better == {}
     vars(sparseness)["more_is_better"] = False
     metric = wrap_metric_function(partial(sparseness, power=2))
     assert metric.more_is_better == {"own_sparseness": False}

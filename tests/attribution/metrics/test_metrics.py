@@ -327,8 +327,11 @@ def test_invalid_setting_is_named_in_error(build, message):
         build()
 
 
-def test_direction_follows_declaration_and_defaults_to_curve_auc():
-    assert [get_direction_sign("top_pick", o) for o in ("insertion", "deletion")] == [1, -1]
+def test_direction_follows_declaration_and_only_an_area_has_a_default():
+    objectives = ("insertion", "deletion")
+    assert [get_direction_sign("top_pick", o) for o in objectives] == [0, 0]
+    assert [get_direction_sign("top_pick", o, {"top_pick": None}) for o in objectives] == [1, -1]
+    assert [get_direction_sign("auc_probability", o) for o in objectives] == [1, -1]
     assert [
         get_direction_sign("top_pick", o, {"top_pick": True}) for o in ("insertion", "deletion")
     ] == [1, 1]

@@ -192,6 +192,6 @@ def test_refusal_of_masks_under_a_crop_before_the_resize_advises_transformed_cop
 def test_only_curve_with_its_own_fill_works_beside_dropped_tokens():
     network = VisionTransformer(32, 8, num_classes=3, embed_dim=16, depth=1, num_heads=2)
     options = {"methods": ["rollout"], "metrics": ["chefer_positive"], "out": "run", "workers": 0}
-    settings = ["masking=token_drop", "players.grid=4", "tracking=disabled"]
+    settings = ["masking=token_drop", "players.grid=4", "tracking=disabled", "label_check=skip"]
     result = compare_methods(network, [(TRANSFORM(PHOTO), 1)], settings=settings, **options)
     assert result.rows["curve_masking"].to_pylist() == ["black"]
