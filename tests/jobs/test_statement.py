@@ -130,13 +130,12 @@ def test_a_size_that_follows_from_a_setting_is_not_credited_to_the_release_alone
     assert resize.is_assumed
 
 
-def test_a_sweep_states_what_changes_between_its_cells():
+def test_a_sweep_states_the_facts_of_its_first_cell_only():
     words = [*DATA, *NETWORK, STATED, "methods=[random_0]", "players.grid=2", "out=swept"]
     output = capture("run", "report=false", "-m", *words, "masking=zero,black")
     assert output.count("  input: ") == 1
     assert re.findall(r"  masking: .*(set to [^[]*) \[", output) == [
-        "set to 0 after the normalisation (mid-grey)",
-        "set to black",
+        "set to 0 after the normalisation (mid-grey)"
     ]
 
 
