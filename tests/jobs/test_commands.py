@@ -74,10 +74,8 @@ def test_long_run_reports_a_preview_first(tmp_path, shared_ray):
     )
     output = process.wait()
     assert process.returncode == 0, output
-    early, last = re.findall(
-        r"(so far: )?\d of 4 patches .* \(median of (\d+) images", process.stdout
-    )
-    assert (early, last) == (("so far: ", "8"), ("", "24"))
+    pattern = r"so far: [\d.]+ of 4 patches .* the medians of (\d+) images"
+    assert re.findall(pattern, process.stdout) == ["8"] and "Means of 24 images" in process.stdout
     assert "24 images in" in process.stdout and process.stdout.count("masking: 2 x 2 patches") == 1
 
 
@@ -102,7 +100,7 @@ def test_run_continues_if_the_preview_images_are_unreadable(tmp_path, shared_ray
         "model.weights=random",
         "max_failed=1",
     ]
-    assert "median of 16 images" in run_job("run", *arguments).stdout
+    assert "Means of 16 images" in run_job("run", *arguments).stdout
 
 
 @pytest.mark.thorough

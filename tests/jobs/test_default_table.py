@@ -173,21 +173,20 @@ def test_python_has_the_same_default():
 @pytest.mark.parametrize(
     ("arguments", "n_marked"),
     [
-        ((METHODS,), 2),
-        (("methods=[moxi_insertion,saliency,random_0]",), 2),
+        ((METHODS,), 0),
+        (("methods=[moxi_insertion,saliency,random_0]",), 1),
         ((METHODS, "curve_maskings=[black]"), 2),
         ((METHODS, "metrics=[regions,mask_energy]"), 1),
         ((METHODS, DEFAULT_METRICS, "curve_points=2", "curve_maskings=[black]"), 4),
         (("methods=[saliency,random_0]", DEFAULT_METRICS), 4),
     ],
 )
-def test_optimised_curves_keep_their_marks_only_if_the_table_has_no_other(arguments, n_marked):
+def test_optimised_curves_have_no_marks_beside_other_methods(arguments, n_marked):
     paper.run(*arguments)
     comparison = load_comparison("run")
     marked = list_marked_columns(comparison)
     assert len(marked) == n_marked
-    optimised = [x for x in marked if any(comparison.table[f"{x}/optimised"].to_pylist())]
-    assert bool(optimised) == (len(arguments) == 1)
+    assert not any(any(comparison.table[f"{x}/optimised"].to_pylist()) for x in marked)
 
 
 def test_an_older_directory_keeps_its_rows_and_its_orders(searches):
@@ -209,7 +208,7 @@ def test_a_sweep_marks_only_the_imputed_curves():
     assert set(standings["curve_masking"].to_pylist()) == {"linear_imputation"}
     caption = " ".join(Path("run/tables/results.txt").read_text().split())
     assert caption.count("It has not been computed.") == 2 and "There is no" not in caption
-    assert caption.count(", black; ") >= 2  # Commas would not separate these names.
+    assert "MoXI (fast), black in insertion" in caption
 
 
 def test_stored_orders_are_scored_with_the_default_metrics():

@@ -75,7 +75,7 @@ def test_a_renamed_metric_keeps_its_rows_and_gets_all_characters_of_its_name():
     assert table["Area@0.5 (%)"].null_count == 0
     assert "insertion Ins/Del over patches" in table.column_names
     assert "Area@0.5" in Path("run/tables/results.tex").read_text()
-    assert Path("run/tables/results.md").read_text().count("Area@0.5") == 1
+    assert Path("run/tables/results.md").read_text().count("| Area@0.5") == 1
 
 
 def test_a_repeat_with_built_in_metrics_loads_no_model(without_report, monkeypatch, capsys):

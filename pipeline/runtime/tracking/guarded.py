@@ -10,7 +10,6 @@ from ...analysis.report.document import Document
 from ...core.system.share_links import hide_links
 from ...studies.base import StudySummary
 from .private import select_anonymous_values
-from .results import TrackedResults
 
 if TYPE_CHECKING:
     from .tensorboard_run import TensorBoardRun
@@ -47,6 +46,8 @@ class GuardedTracker:
 
     def log_study(self, summary: StudySummary, n_images: int) -> None:
         """Log the numbers of a study, and the blocks of its document that this tracker may get."""
+        from .results import TrackedResults  # A run with nothing to do must not import SciPy.
+
         results = TrackedResults.collect(summary, n_images, is_private=self._is_private)
         results = replace(results, values=_drop_empty_values(results.values))
         self._tracker.log_results(results.hide_links())
