@@ -44,11 +44,11 @@ def two_orders(tmp_path, monkeypatch):
 
 
 @pytest.mark.thorough
-def test_a_sweep_finds_that_two_class_orders_predict_alike(two_orders, capsys):
+def test_a_sweep_finds_that_two_class_orders_predict_alike(two_orders):
     assert (
         run_job_inline("run", "-m", "pets", *SETTINGS, "model.weights=a.pth,b.pth", "out=run") == 0
     )
-    assert "4 of 4 images that all models predict" in " ".join(capsys.readouterr().out.split())
+    assert "4 of 4 images that all models predict" in Path("run/tables/models.txt").read_text()
 
 
 @pytest.mark.thorough

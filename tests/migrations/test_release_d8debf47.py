@@ -109,12 +109,11 @@ def read_quantities(out):
 def assert_same_results(out, table, summary):
     numbers, marks = read_table(out)
     assert numbers == approximate_stored(table[0])
-    # The release also marked an optimised column beside others, and no method in parentheses.
+    # The release also marked an optimised column, and no method in parentheses.
     stored, cells = table[1], [key[:2] for key in marks if key[-1] == "/mark"]
-    positions = {position for _, position in cells}
     optimised = {cell[1] for cell in cells if marks[*cell, "/optimised"] == "true"}
     for cell in cells:
-        if cell[1] in optimised and len(positions) > 2:
+        if cell[1] in optimised:
             stored = stored | {(*cell, "/mark"): ""}
         elif marks[cell[0]] is not None and marks[*cell, "/beats_controls"] != "true":
             stored = stored | {(*cell, "/mark"): marks[*cell, "/mark"]}

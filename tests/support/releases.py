@@ -45,11 +45,12 @@ def read_row_files(out):
 
 
 def list_numbers(summary):
+    """Leave out the deletion's `flip`, which releases averaged over each method's own images."""
     return {
         (row["method"], row["objective"], row["masking"], row["judge"], column): value
         for row in summary.to_pylist()
         for column, value in row.items()
-        if isinstance(value, int | float)
+        if isinstance(value, int | float) and (column, row["objective"]) != ("flip", "deletion")
     }
 
 

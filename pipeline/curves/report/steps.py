@@ -11,7 +11,8 @@ from .table_columns import TableColumns
 
 CAPTION = (
     "The mean number of steps until the explained class becomes the prediction in insertion, or "
-    "stops being it in deletion. A column covers the images on which all its methods get there."
+    "stops being it in deletion. A column covers the images on which all its methods get there. A "
+    "method that gets there on fewer than half as many images as another has a dash."
 )
 
 
