@@ -16,7 +16,7 @@ import torch
 from PIL import Image
 from torch import Tensor, nn
 
-from ..core.facts import TRANSFORM_KEY
+from ..core.facts import OWN_TRANSFORM, TRANSFORM_KEY
 from ..core.system.devices import choose_device
 from ..errors import UsageError
 from ..models import OUTPUT_KINDS, ImagePreprocessor, Model, OutputKind
@@ -42,7 +42,6 @@ from .palettes import measure_palette, recognise_palette
 from .presets import build_model_component
 from .tensor_transforms import are_unit_pixels
 from .transforms import (
-    OWN_TRANSFORM,
     Transform,
     check_transform_is_deterministic,
     measure_channel_order,

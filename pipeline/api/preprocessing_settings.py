@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from torch import nn
 
-from ..core.facts import GIVEN, TRANSFORM_KEY, Source
+from ..core.facts import GIVEN, OWN_TRANSFORM, TRANSFORM_KEY, Source
 from ..errors import UsageError
 from ..models import ImagePreprocessor
 from ..models.colours import COLOURS_KEY
@@ -20,7 +20,7 @@ from .data_configs import DataConfig, are_equal_values, infer_data_config
 from .dataset_objects import StoredDataset
 from .module_files import Release
 from .modules import MODULE_CONFIG, find_default_transform
-from .transforms import OWN_TRANSFORM, Transform
+from .transforms import Transform
 
 SETTING = "model.preprocessing"
 

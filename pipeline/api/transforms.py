@@ -8,7 +8,6 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from ..core.facts import Source
 from ..core.system.error_messages import end_sentence, format_one_line
 from ..errors import UsageError
 from ..models.examination import UnreadableInputError
@@ -16,7 +15,6 @@ from .images import USUAL_CHANNEL_COUNTS, InputImage, extract_batch_images
 
 Transform = Callable[[Any], Any]
 """A function from a PIL image to a normalised tensor (C, H, W)."""
-OWN_TRANSFORM = Source("given", "your transform")
 
 N_DETERMINISM_TRIALS = 8
 """How often a transform is run on one image. A random flip changes only every second result."""

@@ -57,6 +57,7 @@ class Source(NamedTuple):
 
 
 GIVEN = Source("given", "your settings")
+OWN_TRANSFORM = Source("given", "your transform")
 _TIMM_DEFAULT = Source("assumed", "timm's default")
 
 
@@ -238,5 +239,5 @@ def _format_size(sides: Sequence[int]) -> str:
 
 
 def _format_channel_values(values: Sequence[float]) -> str:
-    texts = [f"{value:.4g}" for value in values]
+    texts = [f"{value:z.4g}" for value in values]
     return texts[0] if len(set(texts)) == 1 else f"({', '.join(texts)})"

@@ -15,7 +15,14 @@ from ..models.settings import advise_on_keys
 from ..models.transformers_utils import NO_PROCESSOR
 from ..studies.base.work.class_matching import describe_surplus_classes, read_dataset_names
 from .classified_sample import ClassifiedSample
-from .label_agreement import MIN_IMAGES, Alternative, beats_chance, is_at_chance, is_undecided
+from .label_agreement import (
+    IMAGES_PER_STEP,
+    MIN_IMAGES,
+    Alternative,
+    beats_chance,
+    is_at_chance,
+    is_undecided,
+)
 from .preprocessing import Variant, list_sizes, list_variants
 
 BASELESS_SOURCES = (IMAGENET_DEFAULTS, NO_PROCESSOR)
@@ -126,6 +133,18 @@ def doubt_input(sample: ClassifiedSample, open_keys: Collection[str]) -> str:
     return (
         f"Only {sample.mark_correct().sum()} of {len(sample)} sampled images are correct under a "
         f"guessed preprocessing. To state that of the training, {advise_on_keys(keys)}."
+    )
+
+
+def doubt_weights(sample: ClassifiedSample) -> str:
+    """Doubt the user's own weights if they are at chance, although nothing else is in doubt."""
+    is_judged = len(sample) >= IMAGES_PER_STEP and not sample.model.has_imagenet_classes
+    if not is_judged or is_order_guessed(sample) or not _is_refuted(sample):
+        return ""
+    return (
+        f"Only {sample.mark_correct().sum()} of {len(sample)} sampled images are correct, which is "
+        "no better than chance. Check that the trained weights are loaded, because "
+        "load_state_dict(strict=False) skips those whose names differ."
     )
 
 

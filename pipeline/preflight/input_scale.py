@@ -1,11 +1,15 @@
-"""Recognise inputs that are 255 times too small or too large, which needs no labels."""
+"""Recognise inputs on another scale than the network's, which needs no labels."""
 
 from collections.abc import Sequence
 
 import torch
+from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD
 from torch import Tensor
 
+from ..core.facts import OWN_TRANSFORM
 from ..models import Model
+from ..models.weight_files.releases import has_released_imagenet_head
+from .preprocessing import Variant
 
 MAX_FLAT_SPAN = 0.03
 """A second division by 255 leaves each channel a span of at most 0.02 under a usual std."""
@@ -17,6 +21,25 @@ OVERSCALED_WHITE = (300, 1400)
 MIN_BYTE_SPAN = 100
 MAX_TRAINED_GAP = 100
 """Training leaves the two largest logits of most images far closer together than this."""
+
+
+def describe_other_normalisation(model: Model) -> str:
+    """Return the problem and its fix if the caller's transform contradicts released weights."""
+    network = model.unmerged_module
+    if model.sources.get("mean") != OWN_TRANSFORM or model.preprocessing["input_size"][0] != 3:
+        return ""
+    if model.has_imagenet_classes and (config := getattr(network, "pretrained_cfg", None)):
+        released = {"mean": list(config["mean"]), "std": list(config["std"])}
+    elif type(network).__module__.startswith("torchvision") and has_released_imagenet_head(network):
+        released = {"mean": list(IMAGENET_DEFAULT_MEAN), "std": list(IMAGENET_DEFAULT_STD)}
+    else:
+        return ""
+    if Variant("the release", model.preprocessing, released).is_similar:
+        return ""
+    return (
+        "Your transform does not normalise the images as in the training of these released "
+        f"weights. End it with Normalize({released['mean']}, {released['std']})."
+    )
 
 
 def describe_wrong_scale(model: Model, inputs: Sequence[Tensor]) -> str:

@@ -27,7 +27,7 @@ from ..studies.base.work import Work, match_dataset
 from ..studies.base.work.class_matching import describe_match, describe_surplus_classes
 from . import guesses
 from .classified_sample import ClassifiedSample
-from .input_scale import describe_wrong_scale
+from .input_scale import describe_other_normalisation, describe_wrong_scale
 from .known_people import describe_unknown_people
 from .label_agreement import IMAGES_PER_STEP, Alternative, find_better_setup
 from .label_shift import find_shift
@@ -155,6 +155,8 @@ def _measure(
     is_explained = is_explained or guesses.is_accurate(sample)
     if not is_explained and (question := describe_wrong_scale(model, inputs)):
         return LabelCheck(question=question, stops=True)
+    if not is_untrained and (question := describe_other_normalisation(model)):
+        return LabelCheck(question=question, stops=True)
 
     result = LabelCheck(alternative=better, stops=True, is_cut_short=sample.is_out_of_time)
     if misfit and needs_labels:
@@ -172,6 +174,8 @@ def _measure(
     ):
         return replace(result, question=f"{better.describe()} {better.fix}")
     if not is_untrained and (question := guesses.doubt_input(sample, open_keys)):
+        return replace(result, question=question)
+    if not (is_untrained or is_audit or better) and (question := guesses.doubt_weights(sample)):
         return replace(result, question=question)
     if better and better.is_significant and (better.variant or needs_labels):
         return replace(result, question=f"{better.describe()} {better.fix}", stops=False)

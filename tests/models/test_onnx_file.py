@@ -56,6 +56,19 @@ def test_a_search_works_and_a_gradient_method_is_refused(tmp_path):
         explain(path, draw_images(1), method="saliency", grid=3)
 
 
+@pytest.mark.filterwarnings("ignore:images. The normalisation of these tensors is unknown")
+def test_a_function_may_run_forward_passes(tmp_path):
+    def keep_single_pixels(model, images, targets):
+        masks = torch.eye(144).view(144, 1, 12, 12)
+        return model(images * masks)[:, targets[0]].view(1, 12, 12)
+
+    path, image = write_linear_model(tmp_path / "net.onnx", ("any", 3, 12, 12)), draw_images(1)
+    result = explain(path, image, method=keep_single_pixels, grid=3, target=2)
+    heat = (image.flatten() * torch.from_numpy(WEIGHT_PK[:, 2])).view(3, 12, 12).sum(0)
+    expected = heat.view(3, 4, 3, 4).mean((1, 3)).flatten()
+    torch.testing.assert_close(result.attributions[0]["insertion"].scores_N.float(), expected)
+
+
 def test_the_hash_covers_external_weights(tmp_path):
     hashes = set()
     for factor in (1, 2):

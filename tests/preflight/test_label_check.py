@@ -246,6 +246,14 @@ def test_accurate_model_is_checked_with_only_32_passes():
     assert sum(passes) == 32 and not result.question
 
 
+def test_own_weights_at_chance_are_refused_although_the_classes_are_known():
+    model = build_model(COLOURS[[0, 0, 0, 0]] + 60 * np.eye(4, 3), class_names=NAMES)
+    model.head.bias.data[3] += 100
+    result = check(model, save_photos(), needs_labels=False)
+    assert result.stops and "10 of 40 sampled images" in result.question
+    assert "strict=False" in result.question
+
+
 def test_a_guess_is_not_confirmed_once_the_time_limit_is_reached(monkeypatch):
     model, data = build_model(COLOURS[:4]), save_photos()
     assert check_as_guess(model, data).confirms_input

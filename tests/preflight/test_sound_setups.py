@@ -13,8 +13,10 @@ import pytest
 import timm
 import torch
 from PIL import Image
+from safetensors.torch import save_file
 from skimage import data as photographs
 from torch import nn
+from torchvision import transforms
 
 import pixel_quorum
 from pixel_quorum.core.storage import RunDir
@@ -238,6 +240,27 @@ def test_each_cell_of_a_sweep_resolves_its_own_facts(tmp_path):
 def test_an_own_network_is_not_given_the_preprocessing_of_imagenet(data, tmp_path):
     with pytest.raises(UsageError, match=r"set model\.preprocessing\.input_size, .*mean and .*std"):
         run(tmp_path, data, *OWN)
+
+
+@pytest.mark.usefixtures("project")
+@pytest.mark.parametrize("steps", [[], [transforms.Normalize([0.5] * 3, [0.5] * 3)]])
+def test_a_transform_that_contradicts_released_weights_is_refused_without_labels(steps, tmp_path):
+    transform = transforms.Compose([transforms.Resize((224, 224)), transforms.ToTensor(), *steps])
+    with skip_without_hub():
+        network = timm.create_model(ARCHITECTURE, pretrained=True)
+    with pytest.raises(UsageError, match=re.escape("Normalize([0.485, 0.456, 0.406], [0.229,")):
+        pixel_quorum.compare_methods(
+            network, "loose", methods=["random_0"], transform=transform, out=tmp_path, workers=0
+        )
+
+
+@pytest.mark.usefixtures("project")
+def test_weights_of_an_unfinished_download_are_refused(tmp_path):
+    path = tmp_path / "tuned.safetensors"
+    save_file(torch.load("tuned.pth"), path)
+    path.write_bytes(path.read_bytes()[:-500_000] + bytes(500_000))
+    with pytest.raises(UsageError, match="unfinished download"):
+        TimmModel(name=ARCHITECTURE, weights=str(path)).load()
 
 
 @pytest.mark.usefixtures("project")

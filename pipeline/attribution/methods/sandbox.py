@@ -210,7 +210,7 @@ def _copy_network(source: nn.Module) -> nn.Module:
     }
     try:
         network = copy.deepcopy(source, copies)
-    except TypeError as error:
+    except (TypeError, UsageError) as error:
         if not any(weight.numel() for weight in source.parameters()):  # Such as an ONNX session.
             return source
         raise UsageError(

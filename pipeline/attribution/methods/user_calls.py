@@ -37,6 +37,8 @@ from .target_use import Edit, TargetedCalls
 
 FUNCTION_LOGITS = {"function_output": "logits"}
 """An entry for the fingerprint of a function to which earlier releases gave an activated output."""
+MAX_CONTRAST_FACTOR = 1.5
+"""Methods may fade an image or vary its contrast. Normalising it again at least doubles that."""
 
 
 @dataclass(frozen=True)
@@ -105,6 +107,7 @@ def call_user_function[Result: (Tensor, float)](
             return_logits(model, network) if needs_hooks else nullcontext(),
             edit(network) if edit else nullcontext(),
             _complete_gradients(model, network),
+            _refuse_second_normalisation(component.name, explained_CHW, network),
             _restore_torch_state(),
             confine_patches(source, sandbox.patches),
             loader.open(model.device) as function,
@@ -169,6 +172,32 @@ def _complete_gradients(model: Model, network: nn.Module) -> AbstractContextMana
         if adapter.has_frozen_branch:
             return convert_logits(model, Tensor.detach, network)
     return nullcontext()
+
+
+def _refuse_second_normalisation(
+    name: str, image_CHW: Tensor | None, network: nn.Module
+) -> AbstractContextManager:
+    """Refuse a function whose first pass gets the image with a far higher contrast."""
+    if image_CHW is None:
+        return nullcontext()
+
+    def check(_: nn.Module, inputs: tuple[Any, ...]) -> None:
+        hook.remove()
+        if not (
+            inputs and isinstance(inputs[0], Tensor) and inputs[0].shape[1:] == image_CHW.shape
+        ):
+            return
+        given_CP, used_CP = (x.detach().cpu().float().flatten(1) for x in (image_CHW, inputs[0][0]))
+        given_CP, used_CP = (x - x.mean(1, keepdim=True) for x in (given_CP, used_CP))
+        is_same_image = torch.cosine_similarity(given_CP, used_CP).min() > 0.999
+        if is_same_image and used_CP.norm() > MAX_CONTRAST_FACTOR * given_CP.norm():
+            raise UsageError(
+                f"The function {name} scales its images before it runs the network, but they "
+                "are already normalised. Pass them to the network as they are."
+            )
+
+    hook = network.register_forward_pre_hook(check)
+    return hook
 
 
 def _has_class_logits(model: Model) -> bool:

@@ -19,6 +19,8 @@ from .legacy_format import load_tensors, repack_legacy_file
 from .numpy_values import NUMPY_REPLACEMENTS
 
 INDEX_SUFFIX = ".index.json"
+MAX_FINAL_ZEROS = 256 * 1024
+"""A download that has reserved its space and then stopped leaves more zeros at the file's end."""
 
 
 class LoadedPickle(NamedTuple):
@@ -41,7 +43,7 @@ def load_checkpoint_file(path: str) -> Any:
         if path.endswith(INDEX_SUFFIX):
             return _load_sharded_checkpoint(Path(path))
         if is_safetensors(path):
-            return load_file(path)
+            return _load_safetensors(path)
         kind = detect_torch_file_kind(path)
         if kind == "export":
             raise UsageError(
@@ -73,6 +75,16 @@ def list_shard_files(index_path: Path) -> list[Path]:
     """Return the files that an index lists. They must be in the index's directory."""
     weight_map = json.loads(index_path.read_text(encoding="utf-8"))["weight_map"]
     return [index_path.parent / Path(name).name for name in sorted(set(weight_map.values()))]
+
+
+def _load_safetensors(path: str) -> dict[str, torch.Tensor]:
+    """Load a file, unless it is unfinished. The format has no checksum that would reveal that."""
+    tensors = load_file(path)
+    with Path(path).open("rb") as file:
+        file.seek(max(0, Path(path).stat().st_size - MAX_FINAL_ZEROS))
+        if not any(file.read()):
+            raise ValueError("it ends in zeros, like an unfinished download")
+    return tensors
 
 
 def _load_sharded_checkpoint(index_path: Path) -> dict[str, Any]:

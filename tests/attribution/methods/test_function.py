@@ -137,3 +137,20 @@ def test_an_exception_names_the_line_of_the_user():
 def test_an_unusable_function_is_explained(function, message):
     with pytest.raises(UsageError, match=message):
         run(function)
+
+
+@pytest.mark.parametrize("scale", [lambda x: (x - 0.5) / 0.5, lambda x: 255 * x])
+def test_a_function_that_normalises_the_images_again_is_refused(scale):
+    def explain_scaled(model, images, targets):
+        return compute_gradient(model, scale(images), targets)
+
+    with pytest.raises(UsageError, match="already normalised"):
+        run(explain_scaled)
+
+
+@pytest.mark.parametrize("edit", [lambda x: 0.3 * x - 1, lambda x: x + 2 * x.flip(-1)])
+def test_a_function_may_fade_its_images_or_add_noise(edit):
+    def explain_edited(model, images, targets):
+        return compute_gradient(model, edit(images), targets)
+
+    torch.testing.assert_close(get_scores(run(explain_edited)), run_plainly(explain_edited))

@@ -122,7 +122,7 @@ def test_invalid_axes_are_rejected(overrides, message):
 
 def test_sweep_without_axes_is_rejected():
     with pytest.raises(UsageError, match=r"-m: Nothing is swept. Give several values"):
-        undesirable.main._run_sweep(build_sweep("masking=zero"))
+        undesirable.main.sweep(build_sweep("masking=zero"))
 
 
 def test_strategy_settings_are_read_independently_of_the_cells():
