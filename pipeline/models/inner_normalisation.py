@@ -10,6 +10,8 @@ from .layers import get_module_dtype, make_example_image
 
 TOLERANCE = 1e-2
 """The error of the fitted normalisation, which allows for a network in 16 bits."""
+CONVOLUTIONS = (torch.conv2d, torch.ops.aten.conv2d.default)
+"""The function that a module calls, and the operator of an exported program."""
 
 
 class _FirstConvolution(TorchFunctionMode):
@@ -18,7 +20,7 @@ class _FirstConvolution(TorchFunctionMode):
     x_BCHW: Tensor | None = None
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
-        if func is torch.conv2d and self.x_BCHW is None:
+        if func in CONVOLUTIONS and self.x_BCHW is None:
             self.x_BCHW = args[0].float().cpu().clone()
         return func(*args, **(kwargs or {}))
 

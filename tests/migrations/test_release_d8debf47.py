@@ -111,11 +111,11 @@ def assert_same_results(out, table, summary):
     assert numbers == approximate_stored(table[0])
     # The release also marked an optimised column, and no method in parentheses.
     stored, cells = table[1], [key[:2] for key in marks if key[-1] == "/mark"]
-    optimised = {cell[1] for cell in cells if marks[*cell, "/optimised"] == "true"}
+    optimised = {cell[1] for cell in cells if marks[*cell, "/optimised"] == "True"}
     for cell in cells:
         if cell[1] in optimised:
             stored = stored | {(*cell, "/mark"): ""}
-        elif marks[cell[0]] is not None and marks[*cell, "/beats_controls"] != "true":
+        elif marks[cell[0]] is not None and marks[*cell, "/beats_controls"] != "True":
             stored = stored | {(*cell, "/mark"): marks[*cell, "/mark"]}
     assert marks == stored
     repeated = read_summary(out)

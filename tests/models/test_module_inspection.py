@@ -32,13 +32,13 @@ pytestmark = [
 
 
 @torch.no_grad()
-def compute_reference_auc(module: OddClassifier, x_CHW: torch.Tensor, result) -> float:
+def compute_reference_auc(module: OddClassifier, x_CHW: torch.Tensor, result, fill) -> float:
     """Compute the insertion AUC of the target's probability with a plain loop."""
     regions_HW, shown_HW = result.regions[0], np.zeros((SIDE, SIDE), bool)
     fractions, values = [], []
     for player in (None, *result.order[0]):
         shown_HW = shown_HW | (regions_HW == player)
-        seen_CHW = x_CHW * torch.from_numpy(shown_HW)
+        seen_CHW = torch.where(torch.from_numpy(shown_HW), x_CHW, fill)
         p_K = module.probabilities(seen_CHW)
         class_index = result.target[0] if len(p_K) > 1 else 0
         values.append(
@@ -85,9 +85,10 @@ def describe_failure(seed: int) -> str:
         return f"{description}: explained"
     if not in_a_run and modes != [part.training for part in module.modules()]:
         return f"{description}: another mode"
-    if "(black)" not in result.statement:
+    fill = 0.0 if in_a_run or module.input_step == "as it is" else 0.4
+    if ("(the mean colour)" if fill else "(black)") not in result.statement:
         return f"{description}: stated {result.statement}"
-    expected = compute_reference_auc(reference.eval(), x_CHW, result)
+    expected = compute_reference_auc(reference.eval(), x_CHW, result, fill)
     same = abs(result.auc[0] - expected) < 1e-4
     return "" if same else f"{description}: area {result.auc[0]:.4f}, by hand {expected:.4f}"
 
