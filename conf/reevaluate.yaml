@@ -9,6 +9,7 @@ out: ???  # The run directory of the regression checks. Use the same directory f
 baseline: ???  # A promoted name, or the directory of a run or an audit.
 baselines: baselines  # The directory of promoted names and of the copies of their rows, as a path or an fsspec URL.
 promote: false  # With true, nothing is computed, and the name in baseline is pointed to the latest checkpoint in out.
+accept: pass  # The worst verdict with which a checked checkpoint is promoted: pass | inconclusive | regression
 where: {}  # Selects rows if a directory has several configurations, such as +where.model=v1.
 model:  # Changes to the baseline's model. null keeps a setting. Add other settings with +model.<name>=.
   weights: null  # The new checkpoint: a file, a folder that timm or transformers has saved, or a table if the baseline is a table of predictions.
@@ -33,7 +34,9 @@ tolerance:  # How much worse each quantity may become, on average over the image
 boxes:
   field: boxes  # The field of a sample's JSON that holds the boxes. null ignores boxes.
   form: xyxy  # xyxy (left, top, right, bottom) | xywh (left, top, width, height)
-strict: true  # An inconclusive verdict gives exit status 4. With false it gives 0, unless missing rows or old heatmaps could hide a regression, or a table of predictions lacks images.
+max_age_days: null  # A checkpoint is inconclusive if it was written or first checked more days ago. null allows any age.
+stop_early: true  # If the predictions alone show a certain regression, the methods are not run. With false they are, as a promotion needs.
+strict: true  # An inconclusive verdict gives exit status 4. With false it gives 0, unless missing rows or old heatmaps could hide a regression, a table of predictions lacks images, or the checkpoint is too old.
 confidence: 0.95  # The confidence level of the intervals.
 power: 0.8  # The probability that the suggested number of images gives a verdict.
 top: 0.1  # The fraction of the top regions that the overlap of two orders compares.

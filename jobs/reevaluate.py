@@ -4,9 +4,10 @@
     pixel-quorum reevaluate promote=true baseline=main out=runs/v1
     pixel-quorum reevaluate baseline=main out=runs/nightly model.weights=new.pth model.label=v2
 
-The last command runs for each new checkpoint. It computes the missing rows in `out` with the
-baseline's settings, and compares them with the baseline image by image. The verdict is pass (exit
-status 0), regression (exit status 3) or inconclusive (exit status 4).
+The last command runs for each new checkpoint. It first tests the predictions. Unless they show a
+certain regression, it computes the missing rows in `out` with the baseline's settings, and compares
+them with the baseline image by image. The verdict is pass (exit status 0), regression (exit status
+3) or inconclusive (exit status 4). Promoting a checkpoint that has not passed needs `accept`.
 
 The accuracy is tested overall, for each class or label and for each error slice, and so are the
 verdict's other metrics. The findings of a baseline are tested again, and a shortcut that returns or

@@ -63,6 +63,7 @@ def check(name: str, variant: str, out: Path) -> str:
     """Run one night, and describe its outcome."""
     settings = [f"baseline={out}/baseline", f"model.weights={out}/{name}.pth", "gallery=0"]
     settings += [f"model.label={name}", f"out={out}/nights/{name}", *VARIANTS[variant], *IN_PROCESS]
+    settings.append("stop_early=false")  # The panel lists every cause of a verdict.
     with (
         (out / f"{name} {variant}.log").open("w") as log,
         redirect_stdout(log),

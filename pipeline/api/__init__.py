@@ -4,6 +4,7 @@
 - `audit` says how good a model is, where it fails and why.
 - `repair` refits the last layer of an audited model.
 - `reevaluate` checks a new checkpoint against a baseline. Only these four jobs use Ray.
+- `promote` makes a checkpoint a named baseline.
 - `explain` ranks the regions of an image by their importance for the model's decision.
 - `evaluate_heatmaps` scores heatmaps from any source, such as captum.
 - `value_function` returns the game of one image as a plain function, for packages such as shapiq.
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
     from .explanation import evaluate_heatmaps, explain
     from .findings import load_findings
     from .image_game import ValueFunction, value_function
-    from .reevaluations import reevaluate
+    from .reevaluations import promote, reevaluate
     from .repairs import Repaired, load_repair, repair
     from .results import Explained
     from .shapiq_values import to_shapiq
@@ -48,6 +49,7 @@ __all__ = [
     "load_comparison",
     "load_findings",
     "load_repair",
+    "promote",
     "reevaluate",
     "repair",
     "to_shapiq",
@@ -60,7 +62,7 @@ _NAMES_BY_MODULE = {
     "explanation": ["evaluate_heatmaps", "explain"],
     "findings": ["load_findings"],
     "image_game": ["ValueFunction", "value_function"],
-    "reevaluations": ["reevaluate"],
+    "reevaluations": ["promote", "reevaluate"],
     "repairs": ["Repaired", "load_repair", "repair"],
     "results": ["Explained"],
     "shapiq_values": ["to_shapiq"],

@@ -1,4 +1,4 @@
-"""Run `pixel-quorum reevaluate` from Python."""
+"""Run `pixel-quorum reevaluate` from Python, to check or to promote a checkpoint."""
 
 import os
 from collections.abc import Sequence
@@ -37,7 +37,9 @@ def reevaluate(
     Returns:
         The content of `<out>/verdict.json`. Its entry `verdict` is "pass", "regression" or
         "inconclusive", for which `exit_status` is 0, 3 or 4. `summary` has the last lines of the
-        output, `changes` has sentences on the accuracy, and `quantities` has each test.
+        output, `changes` has sentences on the accuracy, and `quantities` has each test. `means` has
+        each method's means, unless a certain regression has ended the check, as `stopped_early`
+        says. `first_checked` is the time of an earlier check of these weights, or None.
 
     Raises:
         UsageError: If the arguments cannot work, or if the checkpoint has other classes.
@@ -63,3 +65,33 @@ def reevaluate(
     ]
     run_command("reevaluate", arguments, verbose=verbose, accepted_statuses=OUTCOME_STATUSES)
     return Storage(os.fspath(out)).read_optional_json("verdict.json", dict)
+
+
+def promote(
+    run: AuditResult | str | os.PathLike[str],
+    name: str,
+    *,
+    accept: str = "pass",
+    plugins: Sequence[str] = (),
+    settings: Sequence[str] = (),
+    verbose: bool = True,
+) -> None:
+    """Make a checkpoint a named baseline, as `pixel-quorum reevaluate promote=true` does.
+
+    Args:
+        run: The result of `audit`, a run directory, or the `out` of `reevaluate`, whose latest
+            checkpoint is promoted.
+        name: The name of the baseline, which `reevaluate` then takes.
+        accept: The worst verdict that is promoted: "pass", "inconclusive" or "regression".
+        plugins: The packages that the run's stored settings may name.
+        settings: Further arguments of the command, such as `["baselines=/srv/baselines"]`.
+        verbose: Whether to print the command's output.
+
+    Raises:
+        UsageError: If the run is unfinished, or its checkpoint has a worse verdict than `accept`.
+    """
+    check_settings(settings)
+    out, allowed = locate_run(run, plugins, settings, argument="run")
+    arguments = ["promote=true", f"baseline={name}", f"accept={accept}", *settings]
+    arguments += [format_list("plugins", allowed), f"out={out}"]
+    run_command("reevaluate", arguments, verbose=verbose)

@@ -7,12 +7,14 @@ The verdict is "pass", "regression" or "inconclusive".
 - `promotion` makes a run a baseline, and `locations` finds its files from any directory.
 - `checkpoint_model` loads a checkpoint with its `checkpoint_preprocessing`, and checks its classes.
 - `reused_heatmaps` finds the files that explain other weights, and so test nothing.
+- `first_pass` classifies the images, so that a certain regression spares the searches.
 - `predictions` pairs the predictions, and `accuracy` compares them within the `image_groups`.
 - `shortcuts` compares the repeated tests of findings.
 - `quantities` collects the differences between explanations, and `box_overlap` adds one of them.
 - `series` aligns these by image, and `confidence` deducts what the model's confidence explains.
 - `collapse` tests that confidence itself.
 - `verdicts` tests the differences against their `tolerances`.
+- `age` says whether the checkpoint is new, and whether it is too old.
 - `result` formats the outcome with its `causes`, and `history` records it for the `trend`.
 - `comparison` runs these steps and writes the `report`.
 """

@@ -7,8 +7,9 @@ from functools import partial
 
 from ..core.system.counts import format_count, join_words
 from .accuracy import ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, METRIC
+from .age import AGE
 from .collapse import CONFIDENCE
-from .verdicts import INCONCLUSIVE, PASS, REGRESSION, UNTESTED, QuantityVerdict, combine_verdicts
+from .verdicts import INCONCLUSIVE, PASS, UNTESTED, WORST_FIRST, QuantityVerdict, combine_verdicts
 
 MAX_CAUSES = 5
 MAX_NAMES = 3
@@ -23,6 +24,7 @@ SUBJECT_FORMATS = {
     "flips": "The share of changed predictions (flips)",
     "shortcut": "The gap of the shortcut {}",
     UNTESTED: "The {}",
+    AGE: "The checkpoint's age in days",
 }
 FormatMethod = Callable[[str], str]
 
@@ -36,7 +38,7 @@ def sort_by_severity(verdicts: Iterable[QuantityVerdict]) -> list[QuantityVerdic
     def rank(verdict: QuantityVerdict) -> tuple[int, bool, bool, float]:
         is_measured = verdict.tolerance and not math.isnan(verdict.mean)
         multiple = verdict.mean / verdict.tolerance if is_measured else 0
-        severity = (REGRESSION, INCONCLUSIVE, PASS).index(verdict.word)
+        severity = WORST_FIRST.index(verdict.word)
         return severity, not verdict.lacks_rows, verdict.kind == METRIC, -multiple
 
     return sorted(verdicts, key=rank)

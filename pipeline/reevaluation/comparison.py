@@ -1,8 +1,9 @@
 """Compare a checkpoint's rows with a baseline of either job, and decide the verdict."""
 
 import json
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import compress
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -23,6 +24,7 @@ from ..curves.analysis.row_settings import read_row_settings
 from ..curves.comparison.agreement import (
     build_agreement_blocks,
     list_marked_differences,
+    remove_comparison,
     save_comparison,
     summarize_agreement,
 )
@@ -49,7 +51,12 @@ from .image_groups import (
     save_image_groups,
 )
 from .predictions import COLUMNS, Predictions, has_scores, pair_predictions
-from .quantities import MetricRules, collect_quantities, iter_magnitude_columns
+from .quantities import (
+    MAX_QUANTITIES_PER_RESULT,
+    MetricRules,
+    collect_quantities,
+    iter_magnitude_columns,
+)
 from .report import (
     draw_top_players,
     select_changed_images,
@@ -58,7 +65,7 @@ from .result import RegressionCheckResult
 from .series import TYPE_COLUMNS, average_top1_areas
 from .shortcuts import check_shortcuts
 from .tolerances import resolve_tolerances
-from .verdicts import DecisionRule, Quantity, build_untested_quantity, decide_quantities
+from .verdicts import REGRESSION, DecisionRule, Quantity, build_untested_quantity, decide_quantities
 
 MAX_LISTED_IMAGES = 10
 """The number of most changed images that the verdict names."""
@@ -100,6 +107,52 @@ class CheckInputs:
     notes: Sequence[str]
 
 
+def find_certain_regression(
+    config: ReevaluateConfig, baseline: Baseline, rows: pa.Table, check_inputs: CheckInputs
+) -> Check | None:
+    """Test the predictions of a first pass as `compare_with_baseline` would test them.
+
+    The result is None unless they show a regression, whatever the other tests would find. If they
+    do, the drift of an earlier checkpoint is removed.
+    """
+    pairs = pair_predictions(check_inputs.before.rows, rows)
+    if not (n_images := int(pairs.is_compared_n.sum())):
+        return None
+    checkpoint = Baseline(
+        name="checkpoint",
+        run=config.out,
+        fingerprints={},
+        model=config.model.get("label") or rows["model"][0].as_py(),
+        weights=rows["weights"][0].as_py(),
+        images=n_images,
+    )
+    tests = _build_prediction_tests(config, baseline, check_inputs)
+    sides = (baseline, checkpoint)
+    check = _check_classifier(config, tests, sides, check_inputs, rows)
+    n_pending = _count_pending_quantities(baseline, check_inputs.reference)
+    result = _build_result(config, sides, check, check.quantities, n_images, n_pending)
+    if result.verdict != REGRESSION:
+        return None
+    remove_comparison(Storage(config.out))
+    is_lost_n = (pairs.now_n != pairs.before_n) & (pairs.was_right_n | ~pairs.is_labelled_n)
+    lost = list(compress(pairs.names, is_lost_n & pairs.is_compared_n))
+    result = replace(
+        result,
+        stopped_early=True,
+        changed=["/".join(image) for image in lost[:MAX_LISTED_IMAGES]],
+        notes=[*check_inputs.notes, *check.notes],
+    )
+    inputs = {"sides": [rows["fingerprint"][0].as_py(), baseline.fingerprints], "images": n_images}
+    return Check(result, inputs | _identify_outcomes(check), Document())
+
+
+def _count_pending_quantities(baseline: Baseline, reference: Reference | None) -> int:
+    """Return the most quantities that the methods, the shortcuts and the confidence can add."""
+    findings = reference.list_findings() if reference else ()
+    n_shortcut_tests = sum(len(finding.outcomes) for _, finding in findings)
+    return MAX_QUANTITIES_PER_RESULT * len(baseline.fingerprints) + n_shortcut_tests + 1
+
+
 def compare_with_baseline(
     config: ReevaluateConfig, baseline: Baseline, scope: RowScope, check_inputs: CheckInputs
 ) -> Check:
@@ -130,14 +183,7 @@ def compare_with_baseline(
         tests = _build_prediction_tests(config, baseline, check_inputs)
         units = tests.groups.units
         now = Predictions.read(run, fingerprints)
-        check = _check_classifier(
-            config,
-            tests,
-            (baseline, checkpoint),
-            check_inputs,
-            now.rows,
-            lambda earlier: RunDir(config.out, CURVES).read(COLUMNS, weights=earlier.weights),
-        )
+        check = _check_classifier(config, tests, (baseline, checkpoint), check_inputs, now.rows)
         # The baseline may not know this number.
         n_classes = check_inputs.before.stored.n_classes or now.stored.n_classes
         if "auc" in defaults and n_classes:
@@ -200,12 +246,13 @@ def _build_result(
     check: PredictionCheck,
     quantities: Sequence[Quantity],
     n_images: int,
+    n_pending: int = 0,
 ) -> RegressionCheckResult:
     """Decide the quantities, and collect what a check has with any kind of baseline."""
     return RegressionCheckResult(
         baseline=sides[0],
         checkpoint=sides[1],
-        verdicts=decide_quantities(quantities, build_rule(config)),
+        verdicts=decide_quantities(quantities, build_rule(config), n_pending),
         images=n_images,
         strict=config.strict,
         details=check.details,
@@ -264,14 +311,8 @@ def compare_with_findings_baseline(
         weights=retest.weights,
         images=n_images,
     )
-    check = _check_classifier(
-        config,
-        _build_prediction_tests(config, baseline, check_inputs),
-        (baseline, checkpoint),
-        check_inputs,
-        rows,
-        lambda earlier: read_predictions(config.out, earlier),
-    )
+    tests = _build_prediction_tests(config, baseline, check_inputs)
+    check = _check_classifier(config, tests, (baseline, checkpoint), check_inputs, rows)
     result = _build_result(config, (baseline, checkpoint), check, check.quantities, n_images)
     result = replace(result, notes=[*check_inputs.notes, *check.notes])
     inputs = {"sides": [retest.predictions, baseline.weights], "images": n_images}
@@ -284,11 +325,10 @@ def _check_classifier(
     sides: tuple[Baseline, Baseline],
     check_inputs: CheckInputs,
     rows: pa.Table,
-    read_earlier: Callable[[Checkpoint], pa.Table],
 ) -> PredictionCheck:
     """Compare the shortcuts, the predictions and the accuracy of a baseline and a checkpoint.
 
-    `rows` has the checkpoint's predictions, and `read_earlier` reads those of an earlier check.
+    `rows` has the checkpoint's predictions.
     """
     baseline, checkpoint = sides
     save_image_groups(tests.groups, baseline, checkpoint, tests.thresholds[1])
@@ -314,7 +354,11 @@ def _check_classifier(
             tests.thresholds[0],
             read_inherited_groups(config.out, earlier.weights).threshold,
         )
-        pairs = pair_predictions(baseline_rows, read_earlier(earlier), thresholds)
+        if baseline.fingerprints:
+            earlier_rows = RunDir(config.out, CURVES).read(COLUMNS, weights=earlier.weights)
+        else:
+            earlier_rows = read_predictions(config.out, earlier)
+        pairs = pair_predictions(baseline_rows, earlier_rows, thresholds)
         return tests.is_healthy(pairs, target, build_rule(config))
 
     shortcuts = check_shortcuts(

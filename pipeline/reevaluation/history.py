@@ -6,7 +6,7 @@ therefore adds no file and only updates the time under "last".
 """
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from ..core.components import compute_fingerprint
@@ -54,6 +54,11 @@ def read_history(directory: str) -> list[HistoryRecord]:
     paths = [storage.path(name) for name in storage.list_names() if name.endswith(".json")]
     contents: Any = storage.fs.cat(paths) if paths else {}
     return [_parse_record(path, content) for path, content in contents.items()]
+
+
+def find_latest_record(records: Iterable[HistoryRecord]) -> HistoryRecord | None:
+    """Return the record whose check was made or repeated last."""
+    return max(records, key=lambda record: record.get("last", record["first"]), default=None)
 
 
 def _parse_record(path: str, content: bytes) -> HistoryRecord:

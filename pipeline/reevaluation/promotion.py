@@ -30,14 +30,16 @@ from .baselines import (
     read_pointer,
     write_pointer,
 )
-from .verdicts import MIN_IMAGES
+from .history import HistoryRecord, find_latest_record, read_history
+from .verdicts import MIN_IMAGES, WORST_FIRST
 
 
 def promote_baseline(settings: dict[str, Any]) -> None:
     """Make the name `baseline` point to a copy of the rows in `out`, and print the new pointer.
 
     `where` selects the rows, which must have a single configuration. Without it, the checkpoint
-    that was re-evaluated last in `out` is promoted, or else the whole run.
+    that was re-evaluated last in `out` is promoted, or else the whole run. A checkpoint that was
+    checked there needs a verdict that `accept` allows.
     """
     config = read_options(ReevaluateConfig, settings)
     with _lock_run(Storage(config.out), config.lock.wait_s):
@@ -58,22 +60,25 @@ def _lock_run(run: Storage, wait_s: float) -> ExitStack:
 
 def _promote(config: ReevaluateConfig) -> None:
     run = _open_one_selection(config)
+    latest = run.read_optional_json("verdict.json", dict)
     if not (config.where and run.list_parts()):
-        require_latest_verdict(config.out)
+        _require_complete_check(config, latest)
     baseline = None
     if not run.list_parts():
         baseline = build_findings_baseline(config.out, config.baseline, config.plugins)
     if baseline is not None:
+        _require_accepted_verdict(config, baseline, latest)
         check_run_is_finished(baseline)
     else:
         where = config.where or select_latest_checkpoint(run)
         baseline = build_baseline(run, where, config.baseline)
+        _require_accepted_verdict(config, baseline, latest)
         check_run_is_finished(baseline)
         # Fail now, not at the first re-evaluation, if the baseline cannot be reproduced.
         evaluations = list_baseline_evaluations(baseline, run, config.plugins)
         check_baseline_labels(baseline, run, config.label_check)
         if not config.where:
-            _require_same_baseline(config, baseline, run)
+            _require_same_baseline(config, baseline, run, latest)
         with translate_write_errors(config.baselines):
             baseline = freeze_baseline(config.baselines, baseline, run, evaluations)
     is_plain_path = run.is_local and "://" not in run.out
@@ -127,7 +132,9 @@ def check_baseline_labels(baseline: Baseline, run: RunDir, label_check: str) -> 
     check_stored_labels(run, f"baseline={baseline.name}", label_check, fingerprints)
 
 
-def _require_same_baseline(config: ReevaluateConfig, new: Baseline, run: RunDir) -> None:
+def _require_same_baseline(
+    config: ReevaluateConfig, new: Baseline, run: RunDir, latest: HistoryRecord
+) -> None:
     """Raise UsageError if the check of another baseline would change what a name tests."""
 
     def list_tested(baseline: Baseline, rows: RunDir) -> set[tuple[str, str]]:
@@ -135,7 +142,7 @@ def _require_same_baseline(config: ReevaluateConfig, new: Baseline, run: RunDir)
         table = rows.read(["judge", "method"], fingerprint=fingerprints)
         return set(find_distinct_rows(table, table.column_names)[0])
 
-    checked = run.read_optional_json("verdict.json", dict).get("baseline", {}).get("name")
+    checked = latest.get("baseline", {}).get("name")
     old = None if checked in (None, new.name) else read_pointer(config.baselines, new.name)
     if (
         old
@@ -149,12 +156,36 @@ def _require_same_baseline(config: ReevaluateConfig, new: Baseline, run: RunDir)
         )
 
 
-def require_latest_verdict(out: str) -> None:
-    """Raise UsageError if the latest check has no result, so that no other check is promoted."""
-    if reason := Storage(out).read_optional_json("verdict.json", dict).get("error"):
+def _require_complete_check(config: ReevaluateConfig, latest: HistoryRecord) -> None:
+    """Raise UsageError if the latest check has left no rows, so that no other check is promoted."""
+    if reason := latest.get("error"):
         raise UsageError(
-            f"out={out}: The latest checkpoint was not tested. Check the checkpoint that you want "
-            f"to promote again, and then promote it. The cause was: {reason}"
+            f"out={config.out}: The latest checkpoint was not tested. Check the checkpoint that "
+            f"you want to promote again, and then promote it. The cause was: {reason}"
+        )
+    if latest.get("stopped_early"):
+        raise UsageError(
+            f"out={config.out}: The latest checkpoint has a regression, so its check has not run "
+            "the methods. To make it the baseline anyway, repeat its check with stop_early=false, "
+            "and then promote it with accept=regression."
+        )
+
+
+def _require_accepted_verdict(
+    config: ReevaluateConfig, baseline: Baseline, latest: HistoryRecord
+) -> None:
+    """Raise UsageError if the last check of some weights has a worse verdict than `accept`."""
+
+    def is_own(record: HistoryRecord) -> bool:
+        return record.get("checkpoint", {}).get("weights") == baseline.weights
+
+    own = latest if is_own(latest) else None
+    own = own or find_latest_record(filter(is_own, read_history(config.history)))
+    if own and WORST_FIRST.index(own["verdict"]) < WORST_FIRST.index(config.accept):
+        raise UsageError(
+            f"out={config.out}: The verdict on {baseline.model} ({baseline.weights}) was "
+            f"{own['verdict']}, so the baseline {baseline.name} is unchanged. To promote this "
+            f"checkpoint anyway, add accept={own['verdict']}."
         )
 
 

@@ -27,6 +27,7 @@ from ..curves.comparison.drift import DriftScores, average_sides
 from ..curves.comparison.matching import RowType
 from ..curves.report.column_titles import find_title, read_presets
 from .accuracy import ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, METRIC
+from .age import AGE
 from .collapse import CONFIDENCE
 from .confidence import compute_gap_loss, compute_single_loss, measure_change, measure_lift
 from .series import TYPE_COLUMNS, Series, compute_mean
@@ -34,9 +35,11 @@ from .tolerances import SINGLE_CURVE_TOLERANCE, measure_scale
 from .verdicts import Quantity
 
 OTHER_KINDS = (
-    *("orders", "moved", "flips", "shortcut", CONFIDENCE),
+    *("orders", "moved", "flips", "shortcut", CONFIDENCE, AGE),
     *(ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, METRIC),
 )
+MAX_QUANTITIES_PER_RESULT = 6
+"""The rows of one fingerprint give at most a metric, `orders` and `moved` for both objectives."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -16,6 +16,7 @@ from ..core.system.counts import format_count
 from ..core.system.exit_statuses import REJECTED_STATUS, UNDECIDED_STATUS
 from ..core.system.markdown_text import escape_markdown
 from .accuracy import ACCURACY, CLASS_ACCURACY, METRIC, NO_LABELS_NOTE
+from .age import AGE, CheckTimes
 from .baselines import Baseline
 from .causes import describe_causes, describe_changed_orders, format_value, sort_by_severity
 from .collapse import CONFIDENCE
@@ -25,6 +26,7 @@ from .verdicts import (
     PASS,
     REGRESSION,
     UNTESTED,
+    WORST_FIRST,
     CheckOutcome,
     QuantityVerdict,
     combine_verdicts,
@@ -41,8 +43,12 @@ ACCURACY_REMARKS = {PASS: " This passes.", INCONCLUSIVE: " This alone is inconcl
 """They end the sentence on the accuracy if another quantity has caused a worse verdict."""
 MAX_ADVISED_IMAGES = 50_000
 FLIPS_NOTE = "By default, only unlabelled images count as flips."
-MAX_PRINTED_NOTES, MAX_PRINTED_ROWS = 2, 5
-"""With these, the output of a check that passes without a warning has at most 15 lines."""
+STOPPED_EARLY_NOTE = (
+    "The predictions settle the verdict, so the methods were not run. stop_early=false runs them."
+)
+MAX_PRINTED_NOTES, MIN_PRINTED_ROWS, MAX_PRINTED_LINES = 2, 5, 14
+"""The table gets the lines that the notes and the summary leave, but at least its minimum."""
+N_FRAME_LINES = 2
 MAX_PRINTED_IMAGES = 2
 EXIT_STATUSES = {PASS: 0, REGRESSION: REJECTED_STATUS, INCONCLUSIVE: UNDECIDED_STATUS}
 
@@ -66,6 +72,8 @@ class RegressionCheckResult:
         styles: The display names of the methods.
         marked_measures: The measures of the verdicts that read a heatmap's magnitudes.
         magnitudes_note: The note that lists and explains them.
+        stopped_early: Whether the predictions have settled the verdict before any method ran.
+        times: When the checkpoint was checked.
     """
 
     baseline: Baseline
@@ -85,6 +93,8 @@ class RegressionCheckResult:
     styles: MethodStyles = field(default_factory=MethodStyles)
     marked_measures: Collection[str] = ()
     magnitudes_note: str = ""
+    stopped_early: bool = False
+    times: CheckTimes | None = None
 
     @property
     def verdict(self) -> CheckOutcome:
@@ -93,8 +103,12 @@ class RegressionCheckResult:
 
     @property
     def fails_if_inconclusive(self) -> bool:
-        """Whether `strict` is set, or rows that were left out could hide a regression."""
-        return self.strict or any(verdict.lacks_rows for verdict in self.verdicts)
+        """Whether `strict` is set, missing rows may hide a regression, or the weights are old."""
+        return self.strict or self._is_too_old or any(x.lacks_rows for x in self.verdicts)
+
+    @property
+    def _is_too_old(self) -> bool:
+        return any(verdict.kind == AGE and verdict.word != PASS for verdict in self.verdicts)
 
     @property
     def exit_status(self) -> int:
@@ -128,8 +142,7 @@ class RegressionCheckResult:
     def _select_listed_verdicts(self) -> list[QuantityVerdict]:
         """Leave out the metrics that pass, and all but the `MAX_LISTED_CLASSES` worst classes."""
         classes = [verdict for verdict in self.verdicts if verdict.kind == CLASS_ACCURACY]
-        severity = (REGRESSION, INCONCLUSIVE, PASS)
-        classes.sort(key=lambda verdict: (severity.index(verdict.word), -verdict.mean))
+        classes.sort(key=lambda verdict: (WORST_FIRST.index(verdict.word), -verdict.mean))
         others = [
             verdict
             for verdict in self.verdicts
@@ -154,14 +167,14 @@ class RegressionCheckResult:
         warnings = [note for note in self.notes if note.startswith("warning")]
         known = [*warnings, NO_LABELS_NOTE, *(earlier or {}).get("notes", ())]
         notes = [note for note in self.notes if note not in known]
-        if earlier and earlier.get("checkpoint", {}).get("weights") == self.checkpoint.weights:
-            notes.insert(0, f"These weights were already checked on {earlier['first'][:10]}.")
         if n_more := len(notes[MAX_PRINTED_NOTES:]):
             notes[MAX_PRINTED_NOTES - 1] += f" The report has {format_count(n_more, 'more notes')}."
-        table = self._format_means()
-        return "\n".join([*warnings, *notes[:MAX_PRINTED_NOTES], *table, *self.format_summary()])
+        notes, summary = notes[:MAX_PRINTED_NOTES], self.format_summary()
+        n_rows = MAX_PRINTED_LINES - N_FRAME_LINES - len(notes) - len(summary)
+        table = self._format_means(max(MIN_PRINTED_ROWS, n_rows))
+        return "\n".join([*warnings, *notes, *table, *summary])
 
-    def _format_means(self) -> list[str]:
+    def _format_means(self, n_rows: int) -> list[str]:
         """Lay out the accuracy and the worst other means. A class or the confidence has to fail."""
         measured = [
             verdict
@@ -170,13 +183,29 @@ class RegressionCheckResult:
             and (verdict.word != PASS or verdict.kind not in (CLASS_ACCURACY, CONFIDENCE))
         ]
         ranked = sorted(sort_by_severity(measured), key=lambda verdict: verdict.kind != ACCURACY)
-        printed = [verdict for verdict in measured if verdict in ranked[:MAX_PRINTED_ROWS]]
+        printed = [verdict for verdict in measured if verdict in ranked[:n_rows]]
         printed.sort(key=lambda verdict: verdict.kind != ACCURACY)
         heads = list(TABLE_HEADERS[:N_PRINTED_COLUMNS])
         if len(printed) < len(measured):
             heads[0] += f" ({len(printed)} of {len(measured)}, the report has all)"
         rows = [self._format_cells(verdict)[:N_PRINTED_COLUMNS] for verdict in printed]
-        return [format_text_table(heads, rows), ""] if rows else []
+        curves = [self._format_curve_means(verdict) for verdict in printed]
+        objectives = sorted({objective for own in curves for objective in own}, reverse=True)
+        for row, own in zip(rows, curves, strict=True):
+            row += [own.get(objective, "") for objective in objectives]
+        return [format_text_table([*heads, *objectives], rows)] if rows else []
+
+    def _format_curve_means(self, verdict: QuantityVerdict) -> dict[str, str]:
+        """Return the change of each curve's mean, if a quantity is the gap between two curves."""
+        if not (verdict.subject == verdict.method and " minus " in verdict.measure):
+            return {}
+        return {
+            x["objective"]: " to ".join(
+                format_value(x[side], verdict) for side in ("before", "now")
+            )
+            for x in self.means
+            if x["method"] == verdict.method and x["metric"] in ("", verdict.kind)
+        }
 
     def format_summary(self) -> list[str]:
         """State the verdict, the change of the accuracy, and the causes from the worst."""
@@ -205,11 +234,17 @@ class RegressionCheckResult:
                 f"{100 * self.possible_loss:.1f} points."
             )
         lines += self.untested
-        has_remedy = self.untested or any(x.kind == UNTESTED for x in self.verdicts)
+        has_remedy = (
+            self.untested or self._is_too_old or UNTESTED in {x.kind for x in self.verdicts}
+        )
         if self.verdict == INCONCLUSIVE and not has_remedy:
             lines.append(self._format_advice())
         if self.verdict == REGRESSION and self.changed:
             lines.append(f"changed most: {', '.join(self.changed[:MAX_PRINTED_IMAGES])}")
+        if self.stopped_early:
+            lines.append(STOPPED_EARLY_NOTE)
+        if self.times:
+            lines.append(self.times.describe())
         return lines
 
     @property
@@ -249,13 +284,14 @@ class RegressionCheckResult:
             format_number(x, "+.4f") for x in (verdict.mean, verdict.low, verdict.high)
         )
         images_needed = "-"
-        if verdict.word == INCONCLUSIVE and verdict.kind != UNTESTED:
+        if verdict.word == INCONCLUSIVE and verdict.kind not in (UNTESTED, AGE):
             images_needed = str(verdict.needed or "too many")
         statistics = [mean, f"[{low}, {high}]", f"{verdict.tolerance:g}", str(verdict.n)]
         return [title, *values, verdict.word, *statistics, images_needed]
 
     def to_dict(self) -> dict[str, Any]:
         """Return the content of `verdict.json`."""
+        first = self.times and self.times.first
         return {
             "verdict": self.verdict,
             "exit_status": self.exit_status,
@@ -271,6 +307,8 @@ class RegressionCheckResult:
             "changes": list(self.changes),
             "notes": [*self.notes, *self.details],
             "file": self.file,
+            "first_checked": first.isoformat() if first else None,
+            "stopped_early": self.stopped_early,
             "flips": self.flips,
             "means": list(self.means),
             "metrics": dict(self.metrics),

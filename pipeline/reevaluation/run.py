@@ -3,20 +3,23 @@
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, replace
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import partial
 from typing import Any
+
+import pyarrow as pa
 
 from ..analysis.report import Section
 from ..analysis.report.document import Document, Output, Text
 from ..analysis.report.templates import render_document
-from ..audits.repair.retests import Checkpoint, Reference, retest_checkpoint
+from ..analysis.statistics.units import iter_image_names
+from ..audits.repair.retests import WEIGHTS_DIGITS, Checkpoint, Reference, retest_checkpoint
 from ..audits.verdict.prediction_import import import_predictions
 from ..core.components import limits
 from ..core.components.options import read_options
 from ..core.components.run_settings import EXECUTION_SETTINGS
 from ..core.components.user_code.functions import admit_stored_functions, iter_function_settings
-from ..core.storage import Storage
+from ..core.storage import RunDir, Storage
 from ..core.system.credentials import redact_secrets
 from ..core.system.fact_lines import print_facts, withhold_facts
 from ..core.system.hidden_settings import restore_settings
@@ -32,8 +35,9 @@ from ..runtime.completion import print_failed_rows, print_summary
 from ..runtime.config import record_command
 from ..runtime.config.job_schemas import CurvesConfig, ReevaluateConfig
 from ..runtime.run.errors import translate_write_errors
-from ..runtime.run.session import RunSession, run_study
+from ..runtime.run.session import RunSession
 from ..runtime.run.stopping import listen_for_stop
+from .age import CheckTimes
 from .baseline_code import check_baseline_code
 from .baseline_settings import list_baseline_evaluations
 from .baselines import (
@@ -48,6 +52,7 @@ from .comparison import (
     build_rule,
     compare_with_baseline,
     compare_with_findings_baseline,
+    find_certain_regression,
 )
 from .corrected_baselines import (
     check_baseline_cells,
@@ -56,7 +61,14 @@ from .corrected_baselines import (
     check_baseline_ranking,
     check_findings_preprocessing,
 )
-from .history import HistoryRecord, add_to_history, build_history_record, read_history
+from .first_pass.rows import FIRST_PASS
+from .history import (
+    HistoryRecord,
+    add_to_history,
+    build_history_record,
+    find_latest_record,
+    read_history,
+)
 from .locations import advise_moved_images, enter_baseline_directory
 from .predictions import Predictions
 from .promotion import check_baseline_labels, check_run_is_finished
@@ -64,6 +76,7 @@ from .report import build_verdict_section, write_page
 from .result import RegressionCheckResult, save_untested_verdict
 from .tolerances import check_metric_tolerances, resolve_tolerances
 from .tracked_values import log_history
+from .verdicts import PASS
 
 IMAGE_LIST_FILE = "pinned.txt"
 
@@ -87,29 +100,39 @@ def check_checkpoint(settings: dict[str, Any]) -> RegressionCheckResult:
         compare = _compare_curves if baseline.fingerprints else _compare_findings
         check = compare(located, baseline)
         check.document["facts"] = Text("\n".join(facts), Output.PAGE)
-        earlier = max(read_history(located["history"]), key=_get_latest_time, default=None)
-        history, is_new = _save_check(read_options(ReevaluateConfig, located), check)
+        located_config = read_options(ReevaluateConfig, located)
+        earlier = read_history(located_config.history)
+        times = CheckTimes.find(earlier, check.result.checkpoint.weights)
+        check = _add_age(located_config, check, times)
+        history, is_new = _save_check(located_config, check, times.now)
     if is_new:
         log_history(settings, history)
-    print(check.result.to_text(earlier))
+    print(check.result.to_text(find_latest_record(earlier)))
     print(f"report: {config.out.rstrip('/')}/report/reevaluation.html")
     return check.result
 
 
-def _get_latest_time(record: HistoryRecord) -> str:
-    return record.get("last", record["first"])
+def _add_age(config: ReevaluateConfig, check: Check, times: CheckTimes) -> Check:
+    """Complete a check. Once its checkpoint is too old, it is a new entry of the history."""
+    result, inputs = replace(check.result, times=times), check.inputs
+    if config.max_age_days is not None:
+        age = times.decide_age(config.model.get("weights"), config.max_age_days)
+        result = replace(result, verdicts=[*result.verdicts, age])
+        if age.word != PASS:
+            inputs = inputs | {"is_too_old": True}
+    return check._replace(result=result, inputs=inputs)
 
 
-def _save_check(config: ReevaluateConfig, check: Check) -> tuple[list[HistoryRecord], bool]:
+def _save_check(
+    config: ReevaluateConfig, check: Check, now: datetime
+) -> tuple[list[HistoryRecord], bool]:
     """Write the verdict and the report, and add the check to the history, as `add_to_history`."""
     result = check.result
     # The two constants are part of every stored address, so a repeated check still finds its own.
     rule = vars(build_rule(config)) | {"resamples": 2000, "seed": 0}
     inputs = check.inputs | {"tolerance": resolve_tolerances(config.tolerance)[0], "rule": rule}
-    now = datetime.now(UTC).isoformat(timespec="seconds")
-    history, is_new = add_to_history(
-        config.history, build_history_record(inputs, result.to_dict(), now)
-    )
+    record = build_history_record(inputs, result.to_dict(), now.isoformat(timespec="seconds"))
+    history, is_new = add_to_history(config.history, record)
     result.save(Storage(config.out))
     _write_report(config, check, history)
     return history, is_new
@@ -149,7 +172,8 @@ def _withdraw_previous_verdict(config: ReevaluateConfig) -> Iterator[None]:
 def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> Check:
     """Evaluate the checkpoint as the baseline was, repeat any findings, and compare the two."""
     config = read_options(ReevaluateConfig, settings)
-    evaluation, *others = evaluations = list_checkpoint_evaluations(settings, baseline)
+    evaluations = list_checkpoint_evaluations(settings, baseline)
+    evaluation = evaluations[0]
     _admit_baseline_functions(evaluations, baseline)
     check_baseline_heatmaps(baseline, config.plugins)
     check_baseline_ranking(baseline, config.plugins)
@@ -177,22 +201,48 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> Check:
         check_model=partial(check_baseline_logits, baseline, evaluation),
     )
     notes = [*model_notes, *check_baseline_code(baseline, evaluation), *notes]
-    evaluation |= matched
-    further = [resolve_orders(other | matched) for other in others]
-    outcome = run_study("curves", resolve_orders(evaluation), record_command, further)
+    evaluations = [resolve_orders(entry | matched) for entry in evaluations]
+    evaluation = evaluations[0]
+    check_inputs = CheckInputs(
+        before=before, dataset=evaluation["dataset"], reference=reference, retest=None, notes=notes
+    )
+    with (
+        listen_for_stop(evaluation) as stop,
+        RunSession("curves", stop, record=record_command) as session,
+    ):
+        if config.stop_early and _needs_first_pass(session, evaluation, before):
+            rows = _classify_images(session, evaluation)
+            if check := find_certain_regression(config, baseline, rows, check_inputs):
+                return check
+        outcome = session.complete_all(evaluations)
     print_summary(outcome)
     if outcome.failure is not None:
         raise outcome.failure
     print_failed_rows(outcome)
     check_baseline_cells(baseline, outcome.scope.open(evaluation["out"], CURVES))
-    retest = None
     if tests_shortcuts and reference and reference.list_findings():
         retest = _retest(settings, reference, evaluation["model"], with_predictions=False)
-    dataset = evaluation["dataset"]
-    check_inputs = CheckInputs(
-        before=before, dataset=dataset, reference=reference, retest=retest, notes=notes
-    )
+        check_inputs = replace(check_inputs, retest=retest)
     return compare_with_baseline(config, baseline, outcome.scope, check_inputs)
+
+
+def _needs_first_pass(session: RunSession, evaluation: dict[str, Any], before: Predictions) -> bool:
+    """Check whether a classifier's weights lack the rows of an image, so that work can be saved."""
+    if not before.are_classes:
+        return False
+    run = RunDir(evaluation["out"], CURVES)
+    if not run.list_parts():
+        return True
+    weights = session.load_model(evaluation).weights_hash[:WEIGHTS_DIGITS]
+    stored = run.read(["shard", "key"], weights=weights)
+    return not set(iter_image_names(before.rows)) <= set(iter_image_names(stored))
+
+
+def _classify_images(session: RunSession, evaluation: dict[str, Any]) -> pa.Table:
+    """Return the predictions that the main job would store, which are in fp32 in any precision."""
+    settings = evaluation | {"engine": {**evaluation["engine"], "precision": "fp32"}}
+    step = session.complete_step(settings, stage="Predictions", helper_study=FIRST_PASS.study)
+    return step.scope.open(evaluation["out"], FIRST_PASS).read(status="ok")
 
 
 def _admit_baseline_functions(evaluations: list[dict[str, Any]], baseline: Baseline) -> None:

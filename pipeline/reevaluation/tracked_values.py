@@ -9,13 +9,14 @@ from typing import Any
 
 from ..runtime import tracking
 from .accuracy import ACCURACY, CLASS_ACCURACY
+from .age import AGE
 from .collapse import CONFIDENCE
 from .history import HistoryRecord
 from .verdicts import PASS, REGRESSION
 
-RENAMED_KINDS = {"flips": "counted_flips", CONFIDENCE: "confidence"}
-SHARE_KINDS = ("counted_flips", "changed_orders", "moved")
-"""The tested mean of these kinds is a plain share, which their names describe."""
+RENAMED_KINDS = {"flips": "counted_flips", CONFIDENCE: "confidence", AGE: "age_days"}
+PLAIN_KINDS = ("counted_flips", "changed_orders", "moved", "age_days")
+"""The tested mean of these kinds is no loss, but the value that their names describe."""
 
 
 def log_history(settings: Mapping[str, Any], history: Sequence[HistoryRecord]) -> None:
@@ -62,7 +63,7 @@ def _name_quantity(quantity: Mapping[str, Any]) -> dict[str, Any]:
         kind = "changed_orders"
     name = "/".join(filter(None, (kind, quantity["subject"])))
     has_no_direction = quantity.get("method") and quantity.get("sign") == 0 and kind != "orders"
-    tested = name if kind in SHARE_KINDS else f"{name}_{'change' if has_no_direction else 'loss'}"
+    tested = name if kind in PLAIN_KINDS else f"{name}_{'change' if has_no_direction else 'loss'}"
     values = {
         f"{tested}{end}": quantity[field]
         for end, field in (("", "mean"), ("_low", "low"), ("_high", "high"))

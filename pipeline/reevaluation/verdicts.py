@@ -66,6 +66,7 @@ PASS, REGRESSION, INCONCLUSIVE = "pass", "regression", "inconclusive"
 UNTESTED = "untested"
 """The kind of a quantity that stands for a test which the baseline does not allow."""
 CheckOutcome = Literal["pass", "regression", "inconclusive"]
+WORST_FIRST: tuple[CheckOutcome, ...] = (REGRESSION, INCONCLUSIVE, PASS)
 VERDICTS_BY_SIDE: Mapping[Side, tuple[CheckOutcome, str]] = {
     "within": (PASS, "the interval lies inside the tolerance"),
     "above": (REGRESSION, "the interval lies entirely beyond the tolerance"),
@@ -225,16 +226,20 @@ class DecisionRule:
     power: float
 
 
-def decide_quantities(quantities: Sequence[Quantity], rule: DecisionRule) -> list[QuantityVerdict]:
+def decide_quantities(
+    quantities: Sequence[Quantity], rule: DecisionRule, n_pending: int = 0
+) -> list[QuantityVerdict]:
     """Test all quantities of a re-evaluation, with Holm's correction for regressions.
 
     A regression that does not survive the correction is tested again at the corrected confidence
-    level, so it has a wider interval.
+    level, so it has a wider interval. Up to `n_pending` further quantities may still be measured.
+    They count with a p value of 1, so that a regression remains one whatever they turn out to be.
     """
     p_values = np.array([compute_p_value(quantity) for quantity in quantities])
     is_family = np.array([not one.is_accuracy or one.is_subset for one in quantities], bool)
     corrected_p_values = p_values.copy()
-    corrected_p_values[is_family] = apply_holm_steps(p_values[is_family])
+    family_p_values = np.concatenate([p_values[is_family], np.ones(n_pending)])
+    corrected_p_values[is_family] = apply_holm_steps(family_p_values)[: is_family.sum()]
     alpha = 1 - rule.confidence
     verdicts = []
     for quantity, p_value, corrected in zip(quantities, p_values, corrected_p_values, strict=True):
@@ -385,7 +390,7 @@ def _decide_fixed_size(mean: float, low: float, tolerance: float) -> tuple[Check
 def combine_verdicts(verdicts: Sequence[QuantityVerdict]) -> CheckOutcome:
     """Return the worst of the verdicts, or "inconclusive" if there are none."""
     outcomes = {verdict.word for verdict in verdicts} or {INCONCLUSIVE}
-    return next(outcome for outcome in (REGRESSION, INCONCLUSIVE, PASS) if outcome in outcomes)
+    return next(outcome for outcome in WORST_FIRST if outcome in outcomes)
 
 
 def compute_mean_interval(quantity: Quantity, rule: DecisionRule) -> Range:

@@ -164,11 +164,11 @@ def test_accepting_a_checkpoint_keeps_the_metrics_of_a_baseline():
     paper.promote("baseline=curves", "+where.judge=regions")
     paper.check("second.pth", "baseline=curves")
     with pytest.raises(UsageError, match="against curves, which has other metrics"):
-        paper.promote("out=nights")
+        paper.promote("out=nights", "accept=inconclusive")
     for _ in range(2):
         _, tested = paper.check("second.pth", "gallery=2")
         assert {"regions", "Top $"} < {row["kind"] for row in tested}
-        paper.promote("out=nights")
+        paper.promote("out=nights", "accept=inconclusive")
     assert {row["mean"] for row in tested} == {0}
     assert len(list(Path("baselines/main.rows").iterdir())) == 2
 

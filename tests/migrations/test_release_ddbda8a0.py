@@ -205,7 +205,8 @@ def test_a_new_regression_check_uses_the_copied_baseline_as_it_is(weights, statu
 
     files = read_baseline()
     assert files
-    assert run_job_inline(*REEVALUATE, "out=new", f"model.weights={weights}") == status
+    check = (*REEVALUATE, "out=new", f"model.weights={weights}")
+    assert run_job_inline(*check, "stop_early=false") == status
     assert json.loads(Path("new/verdict.json").read_text())["images"] == 12
     assert {x for x, _ in read_quantities("new")} >= {x for x, _ in read_quantities("nights")}
     assert read_baseline() == files

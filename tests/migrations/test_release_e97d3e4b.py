@@ -86,6 +86,9 @@ def test_the_previous_version_of_a_function_keeps_its_rows(without_report, capsy
 def test_the_promoted_baseline_judges_a_checkpoint(weights, status):
     files = read_row_files("nights")
     check_arguments = ("baseline=main", "out=nights", "plugins=[tests,torch]", "label_check=skip")
-    assert run_job_inline("reevaluate", *check_arguments, f"model.weights={weights}") == status
+    check_arguments += (f"model.weights={weights}",)
+    assert run_job_inline("reevaluate", *check_arguments) == status
+    assert read_row_files("nights") == files  # They are all there, or the predictions suffice.
+    assert run_job_inline("reevaluate", *check_arguments, "stop_early=false") == status
     assert json.loads(Path("nights/verdict.json").read_text())["images"] == 12
     assert (read_row_files("nights") == files) == (status == 0)

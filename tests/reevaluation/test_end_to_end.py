@@ -12,6 +12,7 @@ import torch
 from PIL import Image
 
 from pixel_quorum.curves.build import build
+from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.engine import Engine
 from pixel_quorum.jobs import run as main_job
 from pixel_quorum.studies.base.work import build_provenance
@@ -92,7 +93,7 @@ def test_changed_weights_are_a_regression_until_promoted(workspace, capsys, shar
     process = run_job(
         *("reevaluate", f"out={out}", "baseline=main", f"baselines={names}"),
         *(*weights, "tolerance.auc=0.0001", "tolerance.orders=0.01", "tracking=disabled"),
-        *("cluster.actors=1", shared_ray),
+        *("stop_early=false", "cluster.actors=1", shared_ray),
         check=False,
     )
     assert process.returncode == 3, process.stdout + process.stderr
@@ -131,6 +132,8 @@ def test_changed_weights_are_a_regression_until_promoted(workspace, capsys, shar
     assert run_reevaluate(workspace, *borderline_overrides, "strict=false", out="nightly") == 0
 
     # After the promotion, the new checkpoint is the baseline.
-    assert run_reevaluate(workspace, "promote=true", out="nightly") == 0
+    with pytest.raises(UsageError, match="add accept=inconclusive"):
+        run_reevaluate(workspace, "promote=true", out="nightly")
+    assert run_reevaluate(workspace, "promote=true", "accept=inconclusive", out="nightly") == 0
     assert json.loads((names / "main.json").read_text())["model"] == "v2"
     assert run_reevaluate(workspace, out="nightly") == 0

@@ -93,7 +93,12 @@ def test_a_sound_night_is_short_and_all_its_outputs_agree(capsys):
         cells = [title, *(f"{value:z.3f}" for value in values), "pass"]
         assert [quantities[key]["before"], quantities[key]["now"]] == pytest.approx(values)
         assert [logged[f"{name}_before"], logged[name]] == pytest.approx(values)
-        assert cells in [re.split(" {2,}", line) for line in lines]
+        curves = [
+            " to ".join(f"{side[key[1], key[0], objective]:.3f}" for side in sides)
+            for objective in ("insertion", "deletion")
+            if key[1]
+        ]
+        assert [*cells, *curves] in [re.split(" {2,}", line) for line in lines]
         assert " | ".join(cells) in markdown and "<td>".join(cells) in page
 
 
@@ -113,9 +118,9 @@ def test_the_nights_form_one_history_before_and_after_an_upload(capsys, server):
     settings = ("tracking=offline", "label_check=skip")
     check(capsys, "similar", *settings, "model.label=monday")
     assert upload("night") == (1, 0)
-    check(capsys, "broken", *settings, "model.label=tuesday")
+    check(capsys, "broken", *settings, "model.label=tuesday", "stop_early=false")
     check(capsys, "repaired", *settings, "model.label=wednesday")
-    assert "already checked" in check(capsys, "repaired", *settings, "model.label=wednesday")[0]
+    assert "already checked" in check(capsys, "repaired", *settings, "model.label=wednesday")[-2]
     (run,) = read_wandb_runs("night")
     assert upload("night") == (1, 0)
     (uploaded,) = server.histories.values()

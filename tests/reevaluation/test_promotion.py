@@ -72,5 +72,5 @@ def test_a_check_works_from_another_directory_and_after_a_move(tmp_path, monkeyp
     moved = ("shards=moved/photos", "dataset.boxes=moved/boxes.csv", "masks.folder=moved/masks")
     assert paper.check("first.pth", names, *moved, "gallery=1", out="later") == expected
     assert 'alt="baseline: ours' in Path("later/report/reevaluation.html").read_text()
-    paper.promote(names, "out=later")
+    paper.promote(names, "out=later", "accept=inconclusive")
     assert paper.check("first.pth", names, out="later")[0] == 0

@@ -59,7 +59,7 @@ def test_broken_checkpoint_spares_later_verdicts_and_promotion_keeps_failure_gro
     else:
         run_job_inline(job, *BASELINE, "methods=[random_0]", "report=false")
         run_job_inline("findings", "out=run", "concepts=0", "image_text_model=null", PLUGINS)
-    verdict, broken = reevaluate("broken.pth", "tolerance.flips=null")
+    verdict, broken = reevaluate("broken.pth", "tolerance.flips=null", "stop_early=false")
     assert verdict == "regression"
     assert broken["shortcut"]["mean"] < -0.3
     assert reevaluate("similar.pth")[0] == "pass"

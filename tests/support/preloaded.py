@@ -8,7 +8,7 @@ WORKER_MODULES = """
     pixel_quorum.models.tokens
     pixel_quorum.curves.build pixel_quorum.studies.undesirable.build
     pixel_quorum.audits.evidence.build pixel_quorum.audits.fill_trial.build
-    pixel_quorum.audits.findings.build
+    pixel_quorum.audits.findings.build pixel_quorum.reevaluation.first_pass.build
     pixel_quorum.audits.repair.build pixel_quorum.audits.similarity.build
     sklearn.decomposition sklearn.linear_model torch.fx.experimental.symbolic_shapes
     grpc pydantic.main wcwidth jsonschema requests google.protobuf.message

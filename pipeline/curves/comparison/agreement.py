@@ -215,6 +215,12 @@ def save_comparison(
     run.write(run.path("drift.md"), document.to_markdown().encode())
 
 
+def remove_comparison(run: Storage) -> None:
+    """Remove the files of `save_comparison`."""
+    for suffix in ("parquet", "csv", "md"):
+        run.remove(run.path(f"drift.{suffix}"))
+
+
 def list_exceeded_thresholds(
     agreements: Sequence[Agreement], thresholds: Mapping[str, float | None]
 ) -> list[str]:

@@ -176,6 +176,7 @@ class ReevaluateConfig:
     baseline: str = MISSING
     baselines: str = setting("baselines", DIRECTORY)
     promote: bool = False
+    accept: str = setting("pass", one_of("pass", "inconclusive", "regression"))
     where: dict[str, Any] = field(default_factory=dict)
     model: dict[str, Any] = field(default_factory=dict)
     threshold: float | None = setting(None, inside(0, 1))
@@ -184,6 +185,8 @@ class ReevaluateConfig:
     masks: MovedMasksConfig = field(default_factory=MovedMasksConfig)
     tolerance: ToleranceConfig = field(default_factory=ToleranceConfig)
     boxes: BoxesConfig = field(default_factory=BoxesConfig)
+    max_age_days: float | None = setting(None, above(0))
+    stop_early: bool = True
     strict: bool = True
     confidence: float = setting(0.95, inside(0, 1))
     power: float = setting(0.8, inside(0, 1))

@@ -102,12 +102,7 @@ class Run:
 
 
 def run_study(
-    study: str,
-    settings: Settings,
-    record: SettingsRecorder,
-    further_runs: Sequence[Settings] = (),
-    *,
-    advises: bool = False,
+    study: str, settings: Settings, record: SettingsRecorder, *, advises: bool = False
 ) -> Outcome:
     """Compute the requested rows of a study that the run directory does not hold yet.
 
@@ -115,7 +110,6 @@ def run_study(
         study: The name of the study, such as `curves`.
         settings: The complete settings of the run.
         record: Called with the settings once they have passed all checks.
-        further_runs: The settings of runs that follow in the same directory, with the same workers.
         advises: Whether a long run names the settings that would shorten it.
 
     Returns:
@@ -129,12 +123,7 @@ def run_study(
         listen_for_stop(settings) as stop,
         RunSession(study, stop, record=record, advises=advises) as session,
     ):
-        outcomes = [session.complete(run).raise_early_end() for run in (settings, *further_runs)]
-        if not further_runs:
-            return outcomes[0]
-        entries = tuple(entry for outcome in outcomes for entry in outcome.scope.entries)
-        total = session.compute_total_outcome()
-        return replace(total, max_failed=outcomes[0].max_failed, scope=RowScope(entries))
+        return session.complete(settings).raise_early_end()
 
 
 class RunSession(ExitStack):
@@ -194,6 +183,15 @@ class RunSession(ExitStack):
         """
         run = self.open_run(settings, name, study)
         return self.compute(run, self.reconcile_rows(run))
+
+    def complete_all(self, runs: Sequence[Settings]) -> Outcome:
+        """Do several runs in one directory, and combine their outcomes. An early end is raised."""
+        outcomes = [self.complete(settings).raise_early_end() for settings in runs]
+        if len(outcomes) == 1:
+            return outcomes[0]
+        entries = tuple(entry for outcome in outcomes for entry in outcome.scope.entries)
+        total = self.compute_total_outcome()
+        return replace(total, max_failed=outcomes[0].max_failed, scope=RowScope(entries))
 
     def open_run(self, settings: Settings, name: str = "", study: StudyRuns | None = None) -> Run:
         """Choose the images and the results, check them, and record the request under the lock.

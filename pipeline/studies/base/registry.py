@@ -40,13 +40,14 @@ STUDY_PACKAGES = {
     "audit": "audits.evidence",
     "findings": "audits.findings",
     "fill_trial": "audits.fill_trial",
+    "first_pass": "reevaluation.first_pass",
     "repair": "audits.repair",
     "similarity": "audits.similarity",
     "undesirable": "studies.undesirable",
 }
 STUDY_NAMES = ["curves", "audit", "findings", "undesirable"]
-"""The studies whose rows a run directory holds. The rows of `fill_trial`, `repair` and
-`similarity` are intermediate results, so those packages have no module `study`."""
+"""The studies whose rows a run directory holds. The rows of the other studies are intermediate
+results, so those packages have no module `study`."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -208,6 +208,7 @@ def test_a_model_without_a_linear_end_gets_training_images(tmp_path):
 def test_reevaluation_fails_if_a_shortcut_grows_or_returns(out, repaired, tmp_path):
     check_out = tmp_path / "nightly"
     settings = (f"baselines={tmp_path / 'baselines'}", PLUGINS, "tolerance.auc=null", "gallery=0")
+    settings += ("accept=regression",)  # The repair may cost accuracy on these biased images.
 
     def check(baseline, weights, *overrides: str) -> dict:
         arguments = (f"baseline={baseline}", f"out={check_out}", f"model.weights={weights}")
