@@ -49,11 +49,13 @@ RUN python3.14 -m venv .venv \
     opencv-contrib-python-headless
 
 # Ray's dashboard and job server run code for whoever reaches them: ask for a token.
+# Even with its usage statistics disabled, a Ray head posts once, so it gets a closed port.
 # GKE mounts the driver at /usr/local/nvidia, and leaves it to the image to name that folder.
 # NVIDIA's container runtime mounts the driver only if the last two variables ask for it.
 ENV PATH=/opt/pixel-quorum/.venv/bin:$PATH:/usr/local/nvidia/bin \
     RAY_AUTH_MODE=token \
     RAY_USAGE_STATS_ENABLED=0 \
+    RAY_USAGE_STATS_REPORT_URL=http://127.0.0.1:9/ \
     LD_LIBRARY_PATH=/usr/local/nvidia/lib64${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH} \
     NVIDIA_VISIBLE_DEVICES=all \
     NVIDIA_DRIVER_CAPABILITIES=compute,utility

@@ -7,6 +7,7 @@ submission instead. The exit status is that of the job.
     pixel-quorum submit submit=ray --follow -- pixel-quorum run dataset=imagenet out=s3://...
     pixel-quorum submit submit=slurm --no-wait -- pixel-quorum run ...
     pixel-quorum submit submit=slurm submit.tasks=8 -- pixel-quorum run ...   # a job array
+    pixel-quorum submit submit=slurm --status   # lists your jobs
     pixel-quorum submit submit=slurm --status -- pixel-quorum run ...   # or id=<id>
     pixel-quorum submit submit=slurm --stop id=run-0123456789ab
     pixel-quorum submit submit=kuberay --dry-run -- pixel-quorum run ...
@@ -148,15 +149,19 @@ def _wait(backend: Backend, id: str, config: SubmitConfig) -> int:
 
 
 def _print_status(backend: Backend, config: SubmitConfig) -> None:
-    """Print the state of the latest submission, and exit.
+    """Print the state and the progress of a job's latest submission, or list the user's jobs.
 
-    The exit status is that of the job if it failed or was stopped. Otherwise it is 0, even if the
-    job is still pending or running.
+    The exit status is that of a named job if it failed or was stopped. Otherwise it is 0, even if
+    the job is still pending or running.
     """
-    from pixel_quorum.runtime.submission import lifecycle
+    from pixel_quorum.runtime.submission import lifecycle, status
 
+    if not (config.id or config.command):
+        for line in status.iter_list_lines(backend):
+            _log(line)
+        return
     id, state = lifecycle.find_existing_submission(backend, _resolve_id(backend, config))
-    print(lifecycle.format_state(id, state))
+    print(*status.iter_status_lines(backend, id, state), sep="\n")
     sys.exit(state.exit_status)
 
 
@@ -176,7 +181,8 @@ def _resolve_id(backend: Backend, config: SubmitConfig) -> str:
         return config.id
     if not config.command:
         raise UsageError(
-            "No submission is specified. Pass id=<id>, or write the submitted command after --."
+            "No submission is specified. Pass id=<id>, or write the submitted command after --. "
+            "--status alone lists your jobs."
         )
     return _get_default_id(compose_job(config.command, backend), backend)
 
@@ -189,12 +195,13 @@ def _get_default_id(job: Job, backend: Backend) -> str:
 def compose_job(command: Sequence[str], backend: Backend) -> Job:
     """Turn a command line into a job, and validate its settings for a backend.
 
-    Only the first cell of a sweep must be valid. The job's metadata holds the git revision and a
-    fingerprint of its settings.
+    Only the first cell of a sweep must be valid. The job's metadata holds the git revision, the
+    user, `out` and a fingerprint of its settings.
     """
     from pixel_quorum.runtime.submission import Job
     from pixel_quorum.runtime.submission.git_state import describe_revision
     from pixel_quorum.runtime.submission.job_code import hash_code
+    from pixel_quorum.runtime.submission.status import describe_origin
 
     name, overrides = _parse_command(command)
     job_command = importlib.import_module(f"{__package__}.{name}").main
@@ -209,13 +216,14 @@ def compose_job(command: Sequence[str], backend: Backend) -> Job:
     cells = [cell.settings for cell in combinations if cell.error is None]
     for settings in cells if backend.remote else ():
         _reject_relative_results(settings)
+    metadata = describe_revision(Path.cwd()) | describe_origin(cells[0])
     return Job(
         name=name,
         overrides=[*overrides, *_attach_functions(overrides, cells[0])],
         settings=cells[0],
         further_cells=cells[1:],
         strategy=sweep.strategy,
-        metadata=describe_revision(Path.cwd()) | {"settings": compute_fingerprint(cells[0])},
+        metadata=metadata | {"settings": compute_fingerprint(cells[0])},
         code=hash_code(cells),
         recorded_command=job_command.list_recorded_words(job_command.translate(list(overrides))),
         has_unknown_inputs=len(combinations) == MAX_INSPECTED_CELLS,

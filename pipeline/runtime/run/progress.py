@@ -3,6 +3,7 @@
 import json
 import logging
 import math
+import re
 import sys
 import time
 from collections.abc import Callable
@@ -28,6 +29,12 @@ PROGRESS_FILE = "progress.json"
 LINE_INTERVAL_S = 30.0
 FILE_INTERVAL_S = 10.0
 BAR_FORMAT = "{desc} |{bar}| {n} %{postfix}"
+LINE_PATTERN = re.compile(
+    r"^(?P<count>[A-Z][\w ]*: \d+/\d+(?: or more)? [a-z ]+)(?=,|$)"
+    r"(?:.*?, (?P<remaining>[\d to]+ (?:s|min|h) to go))?",
+    re.MULTILINE,
+)
+"""Matches the lines that `Progress` writes to a log."""
 SLOW_IMAGE_S = 30.0
 """An image is reported as slow after this time, if that is also three times the typical time."""
 
@@ -168,6 +175,13 @@ def build_progress_record(status: Status, estimator: RateEstimator, state: str) 
     if status.cells:
         record["cells"] = [asdict(cell) for cell in status.cells]
     return record
+
+
+def read_logged_progress(log: str, *, is_running: bool) -> str:
+    """Return the latest progress in a log, as in "Evaluation: 3/8 images, 4 min to go", or ""."""
+    matches = LINE_PATTERN.findall(log)
+    count, remaining = matches[-1] if matches else ("", "")
+    return f"{count}, {remaining}" if remaining and is_running else count
 
 
 def format_duration_range(low_s: float, high_s: float) -> str:

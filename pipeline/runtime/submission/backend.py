@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any, ClassVar, Protocol, cast
 
 from ...core.components import compute_fingerprint
@@ -112,6 +113,22 @@ class State:
         return code if 0 < code < 256 else 128 + abs(code) % 128
 
 
+@dataclass(frozen=True, kw_only=True)
+class Submission:
+    """An entry in the list of a backend's submissions.
+
+    Attributes:
+        time: When it was submitted.
+        metadata: The `Job.metadata`. Earlier releases have recorded neither `user` nor `out`.
+        has_ended: Whether it is known to have ended, without a further query.
+    """
+
+    id: str
+    time: datetime
+    metadata: Mapping[str, str]
+    has_ended: bool
+
+
 class Backend(Protocol):
     """A way to run jobs on other machines or at a later time.
 
@@ -158,6 +175,10 @@ class Backend(Protocol):
 
     def get_state(self, id: str) -> State | None:
         """Return the state of a submission, or None if there is no such submission."""
+        ...
+
+    def list_submissions(self) -> list[Submission]:
+        """List the submissions that Pixel Quorum has made, by any user and in any order."""
         ...
 
     def read_log(self, id: str) -> str:

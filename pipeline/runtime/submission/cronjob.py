@@ -3,12 +3,13 @@
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, ClassVar
 
 from ...errors import RunError
-from .backend import Job, Log, State
+from .backend import Job, Log, State, Submission
 from .gpu_request import build_gpu_variables
-from .kubectl import fetch_object, run_kubectl, validate_manifest
+from .kubectl import fetch_object, list_objects, run_kubectl, validate_manifest
 from .pods import PodBackend
 
 
@@ -48,6 +49,18 @@ class CronJob(PodBackend):
         """Return the state of the schedule and of its latest run, or None if it is not found."""
         cronjob = fetch_object(self.namespace, "cronjob", id)
         return None if cronjob is None else parse_cronjob_state(cronjob)
+
+    def list_submissions(self) -> list[Submission]:
+        """List the CronJobs of the namespace."""
+        return [
+            Submission(
+                id=cronjob["metadata"]["name"],
+                time=datetime.fromisoformat(cronjob["metadata"]["creationTimestamp"]),
+                metadata=cronjob["metadata"].get("annotations") or {},
+                has_ended=False,
+            )
+            for cronjob in list_objects(self.namespace, "cronjob")
+        ]
 
     def read_log(self, id: str) -> str:
         """Return the logs of all pods of the CronJob that Kubernetes still keeps."""

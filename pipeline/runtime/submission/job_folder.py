@@ -2,20 +2,23 @@
 
 <folder>/<id>/job.sh    The script that runs the job.
 <folder>/<id>/inputs    The hash of the job's inputs.
+<folder>/<id>/metadata  The job's metadata, as JSON.
 <folder>/<id>/log       The job's output.
 <folder>/<id>/exit      The exit status, preceded by "stopped" if SIGTERM cut the work short, or by
                         "stalled" if Slurm's time limit did so repeatedly without any progress.
 """
 
+import json
 import os
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 from pathlib import Path
 
 from ...core.system.files import write_atomically
 from ...errors import RunError
-from .backend import State
+from .backend import Job, State, Submission
 
 
 @dataclass(frozen=True)
@@ -51,6 +54,10 @@ class SubmissionFolder:
         for name, content in files.items():
             self.write(name, content)
 
+    def record_job(self, job: Job, files: Mapping[str, str]) -> None:
+        """Create the directory of a whole submission."""
+        self.create({"inputs": job.inputs or "", "metadata": json.dumps(job.metadata), **files})
+
     def write(self, name: str, content: str) -> None:
         """Write a file atomically, so that a reader never sees a part of it."""
         write_atomically(str(self.path / name), content.encode())
@@ -83,3 +90,19 @@ class SubmissionFolder:
         if ending:
             return State(phase="stopped", code=int(code))
         return State(phase="succeeded" if code == "0" else "failed", code=int(code))
+
+
+def list_folder_submissions(parent: str, *, are_on_slurm: bool) -> list[Submission]:
+    """List the submissions of one of the two backends, which may share their directory."""
+    submissions = []
+    for script in Path(parent).glob("*/job.sh"):
+        folder = SubmissionFolder(parent, script.parent.name)
+        if ("\n#SBATCH " in (folder.read("job.sh") or "")) == are_on_slurm:
+            submission = Submission(
+                id=folder.id,
+                time=datetime.fromtimestamp(script.stat().st_mtime, UTC),
+                metadata=json.loads(folder.read("metadata") or "{}"),
+                has_ended=folder.read("exit") is not None,
+            )
+            submissions.append(submission)
+    return submissions

@@ -79,3 +79,9 @@ def fetch_object(namespace: str, kind: str, name: str) -> dict[str, Any] | None:
     """Read an object such as a `rayjob` from the API server, or return None if there is none."""
     output = run_kubectl(namespace, "get", kind, name, "--output=json", "--ignore-not-found")
     return json.loads(output) if output.strip() else None
+
+
+def list_objects(namespace: str, kind: str) -> list[dict[str, Any]]:
+    """Read all objects of a kind that our manifests have created."""
+    selector = "--selector=app.kubernetes.io/name=pixel-quorum"
+    return json.loads(run_kubectl(namespace, "get", kind, selector, "--output=json"))["items"]

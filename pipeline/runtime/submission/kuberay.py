@@ -4,15 +4,24 @@ import re
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from datetime import datetime
 from importlib.metadata import version
 from typing import Any, ClassVar
 from urllib.parse import quote
 
 from ...core.system.error_messages import format_one_line
 from ...errors import UsageError
-from .backend import INPUTS_KEY, Job, Log, State, build_cluster_overrides, get_cluster_settings
+from .backend import (
+    INPUTS_KEY,
+    Job,
+    Log,
+    State,
+    Submission,
+    build_cluster_overrides,
+    get_cluster_settings,
+)
 from .gpu_request import build_gpu_variables
-from .kubectl import fetch_object, run_kubectl, validate_manifest
+from .kubectl import fetch_object, list_objects, run_kubectl, validate_manifest
 from .pods import PodBackend
 
 QUEUE_LABEL = "kueue.x-k8s.io/queue-name"
@@ -118,6 +127,18 @@ class KubeRay(PodBackend):
             return None
         metadata = (rayjob.get("spec") or {}).get("metadata") or {}
         return replace(parse_rayjob_state(rayjob), inputs=metadata.get(INPUTS_KEY))
+
+    def list_submissions(self) -> list[Submission]:
+        """List the RayJobs of the namespace."""
+        return [
+            Submission(
+                id=rayjob["metadata"]["name"],
+                time=datetime.fromisoformat(rayjob["metadata"]["creationTimestamp"]),
+                metadata=rayjob["spec"].get("metadata") or {},
+                has_ended=parse_rayjob_state(rayjob).is_over,
+            )
+            for rayjob in list_objects(self.namespace, "rayjob")
+        ]
 
     def read_log(self, id: str) -> str:
         """Return the log of the newest submitter pod, which follows the output of the driver.

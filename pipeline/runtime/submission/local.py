@@ -12,8 +12,8 @@ from typing import ClassVar
 
 from ...core.system.platforms import refuse_windows
 from ..run.processes import read_process_start_time
-from .backend import Backend, Job, Log, State
-from .job_folder import SubmissionFolder
+from .backend import Backend, Job, Log, State, Submission
+from .job_folder import SubmissionFolder, list_folder_submissions
 from .templates import render_template
 
 
@@ -50,7 +50,7 @@ class Local(Backend):
     def start(self, job: Job, id: str) -> None:
         """Start the script in a new process session, and record its process ID."""
         folder = SubmissionFolder(self.folder, id)
-        folder.create({"inputs": job.inputs or "", "job.sh": self.preview(job, id)})
+        folder.record_job(job, {"job.sh": self.preview(job, id)})
         with (folder.path / "log").open("wb") as log_file:
             process = subprocess.Popen(
                 ["bash", str(folder.path / "job.sh")],
@@ -77,6 +77,10 @@ class Local(Backend):
             return None
         message = "The process has ended without an exit status. It may have been killed."
         return State(phase="failed", message=message)
+
+    def list_submissions(self) -> list[Submission]:
+        """List the local jobs in `folder`."""
+        return list_folder_submissions(self.folder, are_on_slurm=False)
 
     def read_log(self, id: str) -> str:
         """Return the content of the job's log file, or an empty string if there is no file."""

@@ -2,7 +2,7 @@
 
 The package holds the files that git tracks or would track. Outside a repository it holds every file
 whose name does not begin with a dot. Tar files and the directories of data and results are left
-out.
+out, and so are checkpoints unless the job may read them.
 """
 
 import glob
@@ -19,11 +19,23 @@ from typing import Any
 from ...data.archive_names import is_pipe
 from ...data.patterns import expand_braces
 from ...errors import UsageError
+from ..config.shorthands import CHECKPOINT_SUFFIXES
+from .backend import Job
 from .git_state import run_git
-from .job_paths import iter_texts
+from .job_code import list_files_in_code
+from .job_paths import iter_texts, list_job_paths
 
 EXCLUDED_DIRECTORIES = ("runs", "data", "outputs", "multirun", "wandb")
 """The top-level directories that are sent only if `submit.include` names them."""
+MODEL_SUFFIXES = (
+    *CHECKPOINT_SUFFIXES,
+    ".pt2",
+    ".onnx",
+    ".onnx.data",
+    ".onnx_data",
+    ".h5",
+    ".keras",
+)
 MAX_LISTED_ENTRIES = 5
 MAX_CHECKED_SHARDS = 100
 """The number of shards of a brace pattern that are looked for. They stand for the others."""
@@ -58,7 +70,26 @@ class Package:
         )
 
 
-def build_package(folder: str, include: Sequence[str], max_mb: float) -> Package:
+def may_read_checkpoints(job: Job, folder: str) -> bool:
+    """Check whether a job names a file of a directory by a relative path, or its code a model.
+
+    Any such file may lead to a checkpoint, as the index of a model's shards or a baseline does.
+    """
+    root = Path(folder).resolve()
+    in_code = (Path(file) for file in list_files_in_code(job.cells))
+    return any(
+        file.name.lower().endswith(MODEL_SUFFIXES) and file.resolve().is_relative_to(root)
+        for file in in_code
+    ) or any(
+        not (is_output or os.path.isabs(path))
+        and ((root / path).exists() or any(_iter_matches(path, root)))
+        for _, path, is_output in list_job_paths(job)
+    )
+
+
+def build_package(
+    folder: str, include: Sequence[str], max_mb: float, *, with_checkpoints: bool = True
+) -> Package:
     """Select the files of a directory and zip them.
 
     `include` adds paths that would be left out. `max_mb` limits the size before compression.
@@ -72,7 +103,8 @@ def build_package(folder: str, include: Sequence[str], max_mb: float) -> Package
             f"submit.working_dir={folder}: There is no such directory. Use an existing directory, "
             "or null to upload nothing."
         )
-    files = {name: (root / name).stat().st_size for name in sorted(_select_files(root, include))}
+    names = sorted(_select_files(root, include, () if with_checkpoints else MODEL_SUFFIXES))
+    files = {name: (root / name).stat().st_size for name in names}
     n_bytes = sum(files.values())
     if n_bytes > max_mb * 1e6:
         raise UsageError(
@@ -98,30 +130,32 @@ def _find_unpackaged_path(value: str, package: Package) -> str | None:
 
     The result is None if there is no such path, and for URLs, commands, absolute paths and values
     without a "/".
-
-    Only the first `MAX_CHECKED_SHARDS` expansions of a pattern with braces are checked.
     """
     if "/" not in value or "://" in value or os.path.isabs(value) or is_pipe(value):
         return None
-    for pattern in expand_braces(value)[:MAX_CHECKED_SHARDS]:
-        for match in sorted(glob.glob(pattern, root_dir=package.folder)):
-            path = os.path.normpath(match)
-            if not any(file == path or file.startswith(f"{path}/") for file in package.files):
-                return path
+    for path in _iter_matches(value, package.folder):
+        if not any(file == path or file.startswith(f"{path}/") for file in package.files):
+            return path
     return None
 
 
-def _select_files(root: Path, include: Sequence[str]) -> Iterator[str]:
+def _iter_matches(value: str, root: Path) -> Iterator[str]:
+    """Yield the paths that match one of the first `MAX_CHECKED_SHARDS` expansions of a pattern."""
+    for pattern in expand_braces(value)[:MAX_CHECKED_SHARDS]:
+        yield from map(os.path.normpath, sorted(glob.glob(pattern, root_dir=root)))
+
+
+def _select_files(root: Path, include: Sequence[str], skipped: tuple[str, ...]) -> Iterator[str]:
     """Yield the relative path of each file to package: the default files, then the included.
 
     The default files are those that git does not ignore, or the directory's files if git cannot
-    list them, minus the excluded names. A path may be yielded twice. `UsageError` is raised if an
-    entry of `include` does not exist or is not inside `root`.
+    list them, minus the excluded names and the `skipped` suffixes. A path may be yielded twice.
+    `UsageError` is raised if an entry of `include` does not exist or is not inside `root`.
     """
     listing = run_git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard")
     names = _walk_files(root, root) if listing is None else os.fsdecode(listing).split("\0")
     for name in names:
-        if name and (root / name).is_file() and not _is_excluded(name):
+        if (root / name).is_file() and not (_is_excluded(name) or name.lower().endswith(skipped)):
             yield name
     for name in include:
         path = root / name

@@ -12,7 +12,7 @@ from ...errors import UsageError
 from ..config.arguments import split_arguments
 from .backend import Backend, Job
 from .job_paths import JobPath, list_job_paths
-from .templates import render_template
+from .templates import format_text, render_template
 
 VOLUME_PATH = "/data"
 PLACEHOLDER_IMAGE = "pixel-quorum:latest"
@@ -49,7 +49,7 @@ class PodBackend(Backend):
     memory: str
     claim: str | None
     secret: str | None
-    node_selector: Mapping[str, str]
+    node_selector: Mapping[str, Any]
     pull_secret: str | None = None  # A Secret with the credentials of the image's registry.
     service_account: str | None = None  # The pods' ServiceAccount, such as one for a bucket.
     # The group to which Kubernetes gives the volume's files. null leaves them as they are.
@@ -102,18 +102,22 @@ class PodBackend(Backend):
         take the cores of a worker. A pod without GPUs therefore prefers other nodes, and tolerates
         the taint of GPU nodes only if its selector may leave it no others.
         """
-        selector = dict(self.node_selector)
+        selector = {str(label): format_text(value) for label, value in self.node_selector.items()}
+        tolerations = [
+            {name: x if name == "tolerationSeconds" else format_text(x) for name, x in own.items()}
+            for own in self.tolerations
+        ]
         if has_gpus:
-            return {"nodeSelector": selector, "tolerations": [GPU_TOLERATION, *self.tolerations]}
+            return {"nodeSelector": selector, "tolerations": [GPU_TOLERATION, *tolerations]}
         conditions: list[dict[str, Any]] = [
             {"key": label, "operator": "DoesNotExist"} for label in GPU_NODE_LABELS
         ]
-        for label in filter(GPU_LABEL_PATTERN.search, self.node_selector if self.gpus else ()):
+        for label in filter(GPU_LABEL_PATTERN.search, list(selector) if self.gpus else ()):
             conditions.append({"key": label, "operator": "NotIn", "values": [selector.pop(label)]})
         preferred = [{"weight": 100, "preference": {"matchExpressions": conditions}}]
         return {
             "nodeSelector": selector,
-            "tolerations": [*[GPU_TOLERATION] * bool(selector), *self.tolerations],
+            "tolerations": [*[GPU_TOLERATION] * bool(selector), *tolerations],
             "affinity": {
                 "nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": preferred}
             },

@@ -11,7 +11,7 @@ import platform
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property
+from datetime import UTC, datetime
 from importlib.metadata import version
 from typing import Any, ClassVar
 
@@ -26,12 +26,14 @@ from .backend import (
     Job,
     Log,
     State,
+    Submission,
     build_cluster_overrides,
     get_cluster_settings,
 )
 from .gpu_request import build_gpu_variables
 from .job_server import JobServer
-from .package import Package, build_package, find_unpackaged_files
+from .package import Package, build_package, find_unpackaged_files, may_read_checkpoints
+from .templates import format_text
 
 STOP_MARGIN_S = 15
 """The time that a job gets to stop, in addition to its own `cluster.grace_s`."""
@@ -57,7 +59,7 @@ class RayJobs(Backend):
     growing: bool
     pip: Sequence[str]
     # Environment variables for the job. Add one with +submit.env.NAME=value.
-    env: Mapping[str, str] = field(default_factory=dict)
+    env: Mapping[str, Any] = field(default_factory=dict)
 
     remote: ClassVar[bool] = True
     recurring: ClassVar[bool] = False
@@ -69,7 +71,7 @@ class RayJobs(Backend):
     def runtime(self) -> object:
         """The job's packages and variables, and any uploaded code other than that of its ID."""
         is_elsewhere = os.path.abspath(self.working_dir or ".") != os.getcwd()
-        package = self._package if is_elsewhere else None
+        package = self._build_package() if is_elsewhere else None
         return [list(self.pip), redact_secrets(dict(self.env)), package and package.name]
 
     def locate(self, path: str) -> str | None:
@@ -102,9 +104,10 @@ class RayJobs(Backend):
 
     def preview(self, job: Job, id: str) -> str:
         """Return a summary of the package and the HTTP request, with secrets redacted."""
-        lines = [self._package.format_summary()] if self._package else []
+        package = self._build_package(job)
+        lines = [package.format_summary()] if package else []
         lines.append(f"POST {self._server.build_url('/api/jobs/')}")
-        lines.append(json.dumps(redact_secrets(self._build_request(job, id)), indent=2))
+        lines.append(json.dumps(redact_secrets(self._build_request(job, id, package)), indent=2))
         return "\n".join(lines)
 
     def check(self, job: Job, log: Log) -> None:
@@ -113,9 +116,9 @@ class RayJobs(Backend):
         Raises:
             UsageError: If a file is missing, or if the cluster is too small and does not grow.
         """
-        if self._package:
-            log(self._package.format_summary())
-            if unpackaged := list(dict.fromkeys(find_unpackaged_files(job.cells, self._package))):
+        if package := self._build_package(job):
+            log(package.format_summary())
+            if unpackaged := list(dict.fromkeys(find_unpackaged_files(job.cells, package))):
                 raise UsageError(
                     f"{'; '.join(unpackaged)}: The cluster will not have this file. Use a URL or "
                     "an absolute path that all nodes share, or add the file to submit.include."
@@ -141,11 +144,11 @@ class RayJobs(Backend):
 
     def start(self, job: Job, id: str) -> None:
         """Upload the package unless the server already has it, and submit the job."""
-        if package := self._package:
+        if package := self._build_package(job):
             path = f"/api/packages/gcs/{package.name}"
             if not self._server.has_resource(path):
                 self._server.request_json("PUT", path, data=package.content)
-        request = self._build_request(job, id)
+        request = self._build_request(job, id, package)
         call_with_retries(
             lambda: self._server.request_json("POST", "/api/jobs/", json=request),
             delays_s=NO_AGENT_RETRY_DELAYS_S,
@@ -169,6 +172,19 @@ class RayJobs(Backend):
         inputs = (details.get("metadata") or {}).get(INPUTS_KEY)
         return State(phase=phase, code=code, message=format_one_line(message), inputs=inputs)
 
+    def list_submissions(self) -> list[Submission]:
+        """List the jobs that the server remembers, without those of other programs."""
+        return [
+            Submission(
+                id=details["submission_id"],
+                time=datetime.fromtimestamp(details["start_time"] / 1000, UTC),
+                metadata=details["metadata"],
+                has_ended=State(phase=details["status"].lower()).is_over,
+            )
+            for details in self._server.request_json("GET", "/api/jobs/")
+            if details.get("submission_id") and INPUTS_KEY in (details.get("metadata") or {})
+        ]
+
     def read_log(self, id: str) -> str:
         """Return the output of the job's driver, or an empty string if there is none."""
         response = self._server.find_json(f"/api/jobs/{id}/logs")
@@ -183,20 +199,23 @@ class RayJobs(Backend):
         """The client for the job server."""
         return JobServer(self.address)
 
-    @cached_property
-    def _package(self) -> Package | None:
-        """The zipped working directory, or None if nothing is uploaded."""
+    def _build_package(self, job: Job | None = None) -> Package | None:
+        """Zip the working directory, if one is uploaded. Only a job can need its checkpoints."""
         if self.working_dir is None:
             return None
-        return build_package(self.working_dir, self.include, self.most_mb)
+        is_needed = job is not None and may_read_checkpoints(job, self.working_dir)
+        return build_package(
+            self.working_dir, self.include, self.most_mb, with_checkpoints=is_needed
+        )
 
-    def _build_request(self, job: Job, id: str) -> dict[str, Any]:
+    def _build_request(self, job: Job, id: str, package: Package | None) -> dict[str, Any]:
         """Return the JSON body that submits the job."""
-        variables = {**self.env, "RAY_JOB_STOP_WAIT_TIME_S": f"{job.grace_s + STOP_MARGIN_S:.0f}"}
+        variables = {name: format_text(value) for name, value in self.env.items()}
+        variables["RAY_JOB_STOP_WAIT_TIME_S"] = f"{job.grace_s + STOP_MARGIN_S:.0f}"
         variables |= build_gpu_variables(job, self.gpus, is_on_ray_head=True)
         runtime_env: dict[str, Any] = {"env_vars": variables}
-        if self._package:
-            runtime_env["working_dir"] = f"gcs://{self._package.name}"
+        if package:
+            runtime_env["working_dir"] = f"gcs://{package.name}"
         if self.pip:
             runtime_env["pip"] = list(self.pip)
         return {

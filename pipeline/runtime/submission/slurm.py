@@ -30,9 +30,9 @@ from ...core.components.options import read_options
 from ...errors import RunError, UsageError
 from ..run.progress_marker import PROGRESS_MARKER_VARIABLE
 from ..run.settings import DEFAULT_THREADS, RunOptions
-from .backend import Backend, Job, Log, State, get_cluster_settings
+from .backend import Backend, Job, Log, State, Submission, get_cluster_settings
 from .gpu_request import build_gpu_variables
-from .job_folder import SubmissionFolder
+from .job_folder import SubmissionFolder, list_folder_submissions
 from .sbatch_options import (
     choose_resources,
     complete_gres,
@@ -166,7 +166,7 @@ class Slurm(Component, Backend):
         for task in kept:
             owners[task.index] = task.owner.id
         options = split_options(self._list_directives(job, folder))
-        folder.create({"inputs": job.inputs or "", OWNERS_FILE: "\n".join(owners)})
+        folder.record_job(job, {OWNERS_FILE: "\n".join(owners)})
         array = get_array_folder(folder)
         if indices := [index for index, owner in enumerate(owners) if owner == id]:
             array.create({"job.sh": self._render_script(job, array, indices)})
@@ -200,6 +200,10 @@ class Slurm(Component, Backend):
         if state.phase != "succeeded" and (tasks := list_tasks(folder)):
             state = combine_states(list(read_states(tasks).values()), state)
         return folder.add_inputs(state)
+
+    def list_submissions(self) -> list[Submission]:
+        """List the Slurm jobs in `folder`."""
+        return list_folder_submissions(self.folder, are_on_slurm=True)
 
     def read_log(self, id: str) -> str:
         """Return the log of all rounds of the job, or else that of its first failed task.

@@ -28,6 +28,11 @@ def render_template(template: str, **values: Any) -> str:
     return environment.get_template(template).render(**values, verdict_statuses=VERDICT_STATUSES)
 
 
+def format_text(value: object) -> str:
+    """Return the text that was typed for a value which Hydra has read as a Boolean or a number."""
+    return json.dumps(value) if isinstance(value, bool) else "" if value is None else str(value)
+
+
 def _format_json(value: Any) -> str:
     """Format a value as JSON, but without the surrogate pairs that YAML does not join."""
     text = json.dumps(value, ensure_ascii=False)

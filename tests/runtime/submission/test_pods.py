@@ -86,6 +86,19 @@ def render_pods(name: str, *overrides: str) -> dict[str, dict]:
 
 
 @pytest.mark.parametrize("name", ["kuberay", "cronjob"])
+def test_booleans_and_numbers_in_selectors_and_tolerations_become_texts(name):
+    selector = "+submit.node_selector={nvidia.com/gpu.present:true,rack:7,spot:false}"
+    taint = "submit.tolerations=[{key:sku,value:8.6,effect:NoExecute,tolerationSeconds:60}]"
+    expected = {"key": "sku", "value": "8.6", "effect": "NoExecute", "tolerationSeconds": 60}
+    for role, pod in render_pods(name, selector, taint).items():
+        has_gpus = role in ("job", "worker")
+        gpu_labels = {"nvidia.com/gpu.present": "true"} if has_gpus else {}
+        assert pod["nodeSelector"] == {"rack": "7", "spot": "false"} | gpu_labels
+        assert pod["tolerations"][-1] == expected
+        assert has_gpus or "'values': ['true']" in str(pod["affinity"])
+
+
+@pytest.mark.parametrize("name", ["kuberay", "cronjob"])
 @pytest.mark.parametrize("gpus", [0, 2])
 def test_every_pod_tolerates_gpu_nodes_and_sees_only_the_gpus_that_it_requests(name, gpus):
     selector = "+submit.node_selector={cloud.google.com/gke-accelerator:nvidia-l4,pool:lab}"

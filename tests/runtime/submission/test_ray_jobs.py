@@ -14,7 +14,7 @@ from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import CONF_DIR
 from pixel_quorum.runtime.submission import Job, State, lifecycle
 from tests.support.processes import ROOT
-from tests.support.ray_heads import Head
+from tests.support.ray_heads import Head, build_offline_environment
 from tests.support.submissions import WaitingJob
 
 pytestmark = pytest.mark.slow
@@ -90,6 +90,22 @@ def test_documented_commands_produce_results(head):
     rows = pq.read_table(head.data / "runs" / "demo" / "results").to_pylist()
     assert {row["status"] for row in rows} == {"ok"} and len({row["key"] for row in rows}) == 2
     assert (Path(head.env["HOME"]) / ".ray" / "auth_token").stat().st_mode & 0o777 == 0o600
+
+
+def test_the_status_lists_the_job_with_its_directory(head):
+    process = head.run("pixel-quorum submit submit=ray --status")
+    assert process and process.returncode == 0
+    assert re.match(r"run-\w{12}: succeeded.*\n  submitted .*, out=.*/runs/demo\n", process.stdout)
+
+
+def test_the_manual_keeps_a_head_offline_as_the_tests_do(tmp_path):
+    commands = read_commands("docs/clusters.md", "## A Ray cluster")
+    before_start = commands[: next(i for i, x in enumerate(commands) if x.startswith("ray start"))]
+    variables = build_offline_environment(tmp_path)
+    del variables["HOME"]
+    assert {f"export {name}={value}" for name, value in variables.items()} <= set(before_start)
+    (file,) = tmp_path.iterdir()
+    assert f"echo '{file.read_text().strip()}' > ~/{file.name}" in "\n".join(before_start)
 
 
 def test_repeated_submission_finds_the_finished_job(head):

@@ -261,6 +261,30 @@ def test_a_package_holds_the_code_and_not_the_data(checkout):
     assert len(list(find_unpackaged_files(job_settings, extended))) == 1
 
 
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        ("model.weights={folder}/models/a.pth", set()),
+        ("model.weights={folder}/models/a.pth dataset.name=models", set()),
+        ("model.weights=models/a.pth", {"models/a.pth", "b.onnx"}),
+        ("methods=[reader.py:ours]", {"models/a.pth", "b.onnx"}),
+    ],
+)
+def test_only_a_job_that_may_read_checkpoints_uploads_them(
+    checkout, monkeypatch, arguments, expected
+):
+    monkeypatch.chdir(checkout)
+    Path("models").mkdir()
+    for name in ("models/a.pth", "b.onnx"):
+        Path(name).write_bytes(b"weights")
+    Path("reader.py").write_text("def ours(model, images, targets):\n    open('models/a.pth')\n")
+    words = ["run", "dataset=imagenet", "dataset.shards=/shared/x.tar", "out=/shared/run"]
+    words += arguments.format(folder=checkout).split()
+    ray = build_preset_backend("ray")
+    files = ray._build_package(compose_job(words, ray)).files
+    assert files.keys() & {"models/a.pth", "b.onnx"} == expected and "new.py" in files
+
+
 def test_hidden_files_are_not_packaged_outside_git(checkout):
     subprocess.run(["rm", "-r", str(checkout / ".git")], check=True)
     assert set(build_package(str(checkout), [], 50).files) == {

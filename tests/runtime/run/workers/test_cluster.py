@@ -278,3 +278,32 @@ def test_unresponsive_ray_raises_cluster_lost(cluster_state, monkeypatch):
     health = HealthMonitor()
     with pytest.raises(ClusterLostError, match="no response for 0 s"):
         wait_and_check(health)
+
+
+UV_DRIVER = """
+from pixel_quorum.runtime.run.workers.cluster import connect_to_ray
+with connect_to_ray({"address": None}):
+    import os, ray
+    print(ray.get(ray.remote(lambda: os.getcwd()).remote()))
+"""
+
+
+@pytest.mark.slow
+def test_workers_stay_in_the_working_directory_under_uv_run(tmp_path):
+    """Ray recognises uv by the command line of an ancestor, so a shell can stand for it."""
+    (tmp_path / "pyproject.toml").write_text('[project]\nname = "study"\nversion = "1"\n')
+    folder = tmp_path / "notebooks"
+    folder.mkdir()
+    (folder / "driver.py").write_text(UV_DRIVER)
+    (folder / "run").write_text(f"'{sys.executable}' driver.py\nexit\n")
+    variables = {name: value for name, value in os.environ.items() if not name.startswith("RAY_")}
+    process = subprocess.run(
+        ["uv", "run", "pixel-quorum"],
+        executable="/bin/sh",
+        cwd=folder,
+        env=variables | build_offline_environment(tmp_path / "home"),
+        capture_output=True,
+        text=True,
+        timeout=300,
+    )
+    assert process.stdout.strip() == str(folder), process.stderr
