@@ -61,6 +61,7 @@ OBJECT_STORE_PACKAGES = (
     "google.auth",
 )
 """An exception of these packages means that a store is unreachable or rejects the credentials."""
+STDERR_DESCRIPTOR = 2
 OBJECTS_PER_COLLECTION = 10_000
 """The threshold of the garbage collector, whose default takes a sixth of the time of imports."""
 
@@ -291,9 +292,11 @@ def _limit_threads() -> None:
 
 def _skip_final_garbage_collection() -> None:
     """Save the time that Python spends at exit on scanning all of PyTorch's objects."""
-    # Triton needs the collection. Without it, Triton prints a long list of leaked objects.
-    if "triton._C.libtriton" not in sys.modules:
-        gc.freeze()
+    gc.freeze()
+    # Triton, which PyTorch imports on Linux, would list its uncollected objects as leaks.
+    if "triton._C.libtriton" in sys.modules:
+        with open(os.devnull, "wb") as nowhere:
+            os.dup2(nowhere.fileno(), STDERR_DESCRIPTOR)
 
 
 def _configure_logging(config: DictConfig, overrides: Sequence[str]) -> None:
