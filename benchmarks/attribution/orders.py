@@ -305,7 +305,7 @@ def load_bench(options: argparse.Namespace, players: Players) -> Bench:
 
     Without `--masking`, a Vision Transformer gets `token_drop`, and any other model `zero`.
     """
-    model = read_model_component(options.model).load().with_packed_convolutions()
+    model = read_model_component(options.model).load().with_packed_weights()
     name = options.masking or ("zero" if model.transformer is None else "token_drop")
     return Bench(model=model, players=players, masking=resolve_component("masking", name))
 

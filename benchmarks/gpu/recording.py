@@ -102,7 +102,7 @@ def record_images(overrides: list[str], folder: Path) -> None:
         for index, ref in enumerate(work.data.index())
         if not (path := folder / f"{index}.pickle").exists()
     )
-    list(Engine(work.model.with_packed_convolutions()).run(tasks, in_flight=IMAGES_IN_FLIGHT))
+    list(Engine(work.model.with_packed_weights()).run(tasks, in_flight=IMAGES_IN_FLIGHT))
 
 
 def read_recording(folder: Path, index: int) -> Recording:

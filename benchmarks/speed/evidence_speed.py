@@ -59,7 +59,7 @@ def prepare_work(overrides: tuple[str, ...]) -> tuple[Any, float]:
     settings = audit.main.settings(list(overrides))
     work: Any = build_work("audit", settings)
     settings["masking"] = {"_target_": work.masking.component_id}
-    model = work.model.with_packed_convolutions()
+    model = work.model.with_packed_weights()
     layout = plan_actor_layout(settings["cluster"], {"CPU": 2.0})
     started_at = time.process_time()
     with tempfile.TemporaryDirectory() as out:

@@ -77,7 +77,7 @@ def explain_stream(
     if precision == "mixed":
         model = model.with_mixed_precision()
     if _is_worth_packing(model, n_images):
-        model = model.with_packed_convolutions(folds_norms=True)
+        model = model.with_packed_weights(folds_norms=True)
     measured = {}
     if model.is_mixed:
         items = iter(items)

@@ -1,8 +1,8 @@
 """The `Model` class, through which all other packages use a network."""
 
 import copy
-from collections.abc import Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
@@ -16,8 +16,9 @@ from ..errors import UsageError
 from .cam_layers import CamLayers, UnplacedMapsError, find_cam_layers
 from .classifier_head import ActivatedHead, BodyAndHead, split_classifier
 from .colours import Colours, Palette
-from .cpu_passes.conv_fusion import fold_and_fuse_copy
+from .cpu_passes.conv_fusion import fold_and_fuse_copy, reproduces_logits
 from .cpu_passes.packed_convs import can_run_packed, pack_convolutions
+from .cpu_passes.packed_linears import PackedLinears, pack_linear_layers
 from .cpu_passes.shared_passes import SharingNetwork, share_passes
 from .feature_maps import FeatureMap, find_feature_map, tap_input
 from .layer_outputs import record_layer_outputs
@@ -79,8 +80,14 @@ class Model:
     fast_copy: Any = None
     imitates_gpu: bool = False
     merged_network: MergedNetwork | None = field(default=None, repr=False, compare=False)
-    # `replace` resets this field, so that it cannot outlive the module that it was built from.
+    # `replace` resets these fields, so that they cannot outlive their module.
     _packed_body: nn.Module | None = field(default=None, init=False, repr=False, compare=False)
+    _packed_linears: PackedLinears | None = field(
+        default=None, init=False, repr=False, compare=False
+    )
+    _shortened_body: Callable[[Tensor], Tensor] | None = field(
+        default=None, init=False, repr=False, compare=False
+    )
 
     def encode(self, x_BCHW: Tensor) -> Tensor:
         """Compute the features that the classifier head reads.
@@ -107,13 +114,17 @@ class Model:
         if self.is_mixed and self.device.type == "cuda":  # Tensor cores need this layout.
             x_BCHW = x_BCHW.contiguous(memory_format=torch.channels_last)
         with self.autocast():
-            return self.encode(x_BCHW)
+            return (self._shortened_body or self.encode)(x_BCHW)
 
-    def autocast(self) -> AbstractContextManager:
-        """Return the context in which the body computes masked images. The head stays outside."""
-        if not self.is_mixed:
-            return nullcontext()
-        return torch.autocast(self.device.type, self.mixed_dtype)
+    @contextmanager
+    def autocast(self) -> Iterator[None]:
+        """Give the body the precision and the kernels for masked images. The head stays outside."""
+        with ExitStack() as stack:
+            if self.is_mixed:
+                stack.enter_context(torch.autocast(self.device.type, self.mixed_dtype))
+            if self._packed_linears is not None:
+                stack.enter_context(self._packed_linears.redirect())
+            yield
 
     def classify(self, features_BD: Tensor) -> Tensor:
         """Apply the classifier head.
@@ -267,8 +278,8 @@ class Model:
         suggestion = suggest_names(name, [path for path, _ in network.named_modules() if path])
         raise UsageError(f"layer={name}: The model has no such module. {suggestion}")
 
-    def with_packed_convolutions(self, *, folds_norms: bool = False) -> Model:
-        """Return this model with faster passes on a CPU, if it is a CNN.
+    def with_packed_weights(self, *, folds_norms: bool = False) -> Model:
+        """Return this model with faster passes on a CPU; see `pixel_quorum.models.cpu_passes`.
 
         The module is not changed, and its weights must not change afterwards. Passes with gradients
         are not affected.
@@ -277,7 +288,7 @@ class Model:
             folds_norms: Whether to fold the batch norms too, which a loader has already done.
 
         Returns:
-            A model that shares its module with this one, and holds a second copy of the weights.
+            A model that shares its module with this one, and may hold a second copy of the weights.
         """
         if self.device.type != "cpu" or self.dtype != torch.float32:
             return self
@@ -289,7 +300,17 @@ class Model:
             packed = share_passes(packed, x_1CHW) or packed
         model = copy.copy(self)
         object.__setattr__(model, "_packed_body", packed)
+        object.__setattr__(model, "_packed_linears", pack_linear_layers(self.body, x_BCHW))
+        object.__setattr__(model, "_shortened_body", self._shorten_body(x_1CHW))
         return model
+
+    @torch.no_grad()
+    def _shorten_body(self, x_1CHW: Tensor) -> Callable[[Tensor], Tensor] | None:
+        """Return a Vision Transformer's pass without the tokens that its head ignores, or None."""
+        vit = self.transformer
+        if not (vit and vit.is_whole_body and vit.network.can_shorten_last_block):
+            return None
+        return vit.encode if reproduces_logits(vit.encode, x_1CHW, self.body(x_1CHW)) else None
 
     @property
     def shares_passes(self) -> bool:

@@ -133,8 +133,8 @@ class TableModel(Model):
     def transformer(self) -> None:
         """None, because there is no network."""
 
-    def with_packed_convolutions(self, *, folds_norms: bool = False) -> Model:
-        """Return this model, which has no convolutions."""
+    def with_packed_weights(self, *, folds_norms: bool = False) -> Model:
+        """Return this model, which has no weights."""
         return self
 
     def encode(self, x_BCHW: Tensor) -> NoReturn:

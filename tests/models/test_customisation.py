@@ -138,7 +138,7 @@ def test_a_clamp_that_no_trial_image_reaches_survives_merging(path, way, monkeyp
     cnn, x_1CHW = build_cnn(), 300 * X_1CHW
     customise(cnn.get_submodule(path), way, lambda x: x.clamp(-8, 8))
     assert not torch.allclose(cnn(x_1CHW), build_cnn()(x_1CHW))
-    model = wrap_as_model(cnn).with_packed_convolutions(folds_norms=True)
+    model = wrap_as_model(cnn).with_packed_weights(folds_norms=True)
     torch.testing.assert_close(model.logits(x_1CHW), cnn(x_1CHW))
 
 

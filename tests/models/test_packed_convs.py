@@ -35,7 +35,7 @@ def encode_and_count(model):
 @pytest.mark.parametrize("name", ["test_resnet", "test_efficientnet"])
 def test_outputs_and_counted_operations_stay_the_same(name):
     model = load(name)
-    packed = model.with_packed_convolutions()
+    packed = model.with_packed_weights()
     assert packed._packed_body is not None and model._packed_body is None
     (expected_BD, expected_flops), (features_BD, flops) = map(encode_and_count, (model, packed))
     torch.testing.assert_close(features_BD, expected_BD, rtol=1e-4, atol=1e-5 * expected_BD.max())
@@ -48,7 +48,7 @@ def test_residual_connections_are_merged():
 
 
 def test_gradients_and_other_weights_use_the_network_itself():
-    packed = load("test_resnet").with_packed_convolutions()
+    packed = load("test_resnet").with_packed_weights()
     assert packed.encode(X_BCHW.clone().requires_grad_()).requires_grad
     assert replace(packed, module=load("test_resnet").module)._packed_body is None
 
@@ -71,11 +71,22 @@ def test_the_layers_of_a_network_that_cannot_be_traced_are_packed():
         torch.testing.assert_close(packed(-X_BCHW), network(-X_BCHW))
 
 
-def test_batches_with_fewer_rows_than_threads_get_their_own_weight_layout(monkeypatch):
-    monkeypatch.setattr(torch, "get_num_threads", lambda: 2)
-    conv = nn.Conv2d(3, 4, 3)
+def test_no_batch_size_makes_onednn_convert_the_weights_again(capfd):
+    conv = nn.Conv2d(128, 128, 3, padding=1)
     packed = packed_convs.PackedConv(conv)
+    for n_rows in (2, 1, 5, 6):
+        x_BCHW = torch.randn(n_rows, 128, 28, 28).contiguous(memory_format=torch.channels_last)
+        with torch.inference_mode():
+            torch.testing.assert_close(packed(x_BCHW), conv(x_BCHW))
+            with torch.backends.mkldnn.verbose(1):
+                packed(x_BCHW)
+        calls = capfd.readouterr().out
+        assert ",convolution," in calls and ",reorder," not in calls
+
+
+def test_calls_with_the_same_layout_share_one_copy_of_the_weights():
+    packed = packed_convs.PackedConv(nn.Conv2d(3, 4, 3))
     with torch.inference_mode():
-        for n_rows, n_layouts in ((2, 1), (5, 1), (1, 2)):
-            torch.testing.assert_close(packed(X_BCHW[:n_rows]), conv(X_BCHW[:n_rows]))
-            assert len(packed._packed_weights) == n_layouts
+        for n_rows in range(1, 6):
+            packed(X_BCHW[:n_rows])
+    assert len(set(map(id, packed._weight_by_call.values()))) < 5

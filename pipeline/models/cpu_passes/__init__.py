@@ -1,1 +1,1 @@
-"""Make the fp32 passes of a convolutional network faster on a CPU."""
+"""Make passes without gradients faster on a CPU, with fused, packed and shared layers."""

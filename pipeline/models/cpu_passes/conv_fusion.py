@@ -12,8 +12,9 @@ layers is not changed at all.
 import copy
 import itertools
 import logging
+import math
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 import torch
@@ -37,6 +38,7 @@ ONEDNN_ACTIVATION_NAMES: dict[type[nn.Module], str] = {
     nn.Hardswish: "hardswish",
 }
 """The activations that can be fused, with their names in oneDNN."""
+NO_ACTIVATION = ("none", [], "")
 HAS_FUSED_CONV = hasattr(torch.ops.mkldnn, "_convolution_pointwise")
 LOGIT_TOLERANCE = 1e-4
 """The relative change of the logits that is attributed to float32 rounding."""
@@ -51,10 +53,24 @@ def _count_fused_conv_flops(
     return conv_flop_count(list(x_shape), list(w_shape), list(out_shape))
 
 
+def _count_packed_linear_flops(x_shape: Sequence[int], *_: Any, out_shape: Sequence[int]) -> int:
+    return 2 * math.prod(x_shape) * out_shape[-1]
+
+
 FUSED_FLOP_FORMULAS = (
-    {torch.ops.mkldnn._convolution_pointwise: _count_fused_conv_flops} if HAS_FUSED_CONV else {}
+    {
+        torch.ops.mkldnn._convolution_pointwise: _count_fused_conv_flops,
+        torch.ops.mkldnn._linear_pointwise: _count_packed_linear_flops,
+    }
+    if HAS_FUSED_CONV
+    else {}
 )
-"""The `custom_mapping` for PyTorch's FLOP counter, which has no formula for the fused call."""
+"""The `custom_mapping` for PyTorch's FLOP counter, which has no formulas for oneDNN's calls."""
+
+
+def get_cpu_dtype() -> torch.dtype:
+    """Return the arithmetic in which this thread runs an fp32 network on the CPU."""
+    return torch.get_autocast_dtype("cpu") if torch.is_autocast_enabled("cpu") else torch.float32
 
 
 class ConvActivationPair(NamedTuple):
@@ -215,7 +231,9 @@ def _try_fusing(
     return False
 
 
-def reproduces_logits(module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor) -> bool:
+def reproduces_logits(
+    module: Callable[[Tensor], Tensor], x_BCHW: Tensor, logits_BK: Tensor
+) -> bool:
     """Return whether a changed network still computes the same outputs, up to float32 rounding."""
     atol = LOGIT_TOLERANCE * float(logits_BK.abs().max())
     return torch.allclose(module(x_BCHW), logits_BK, rtol=LOGIT_TOLERANCE, atol=atol)
@@ -313,7 +331,7 @@ class FusedConv(nn.Conv2d):
 
     def forward(self, x_BCHW: Tensor) -> Tensor:
         """Convolve the input and apply the activation."""
-        is_fp32 = x_BCHW.dtype == torch.float32 and not torch.is_autocast_enabled("cpu")
+        is_fp32 = x_BCHW.dtype == get_cpu_dtype() == torch.float32
         if torch.is_grad_enabled() or not is_fp32:
             return self._forward_unfused(x_BCHW)
         weight = self.weight

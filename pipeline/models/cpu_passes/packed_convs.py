@@ -16,14 +16,13 @@ from torch import Tensor, fx, nn
 from torch.nn.functional import relu
 
 from ..customisation import has_customised_layers
-from .conv_fusion import HAS_FUSED_CONV, FusedConv, reproduces_logits
+from .conv_fusion import HAS_FUSED_CONV, NO_ACTIVATION, FusedConv, get_cpu_dtype, reproduces_logits
 from .shared_maps import Window
 
 logger = logging.getLogger(__name__)
 
-MIN_CONV_WEIGHTS = 2_000_000
+MIN_CONV_WEIGHTS = 1_000_000
 """With fewer weights, converting them in each call costs next to nothing."""
-NO_ACTIVATION = ("none", [], "")
 
 
 def can_run_packed() -> bool:
@@ -42,7 +41,8 @@ class PackedConv(nn.Module):
         self.activation_args = conv.activation_args if type(conv) is FusedConv else NO_ACTIVATION
         self._geometry = (conv.padding, conv.stride, conv.dilation, conv.groups)
         self._weight: Tensor = conv.weight.data
-        self._packed_weights: dict[tuple[int, torch.dtype], Tensor] = {}
+        self._weight_by_call: dict[tuple, Tensor] = {}
+        self._weight_by_layout: dict[bytes, Tensor] = {}
         self._bias = conv.bias
         is_plain = conv.groups == 1 and conv.dilation == (1, 1)
         self.window = Window(conv.kernel_size, conv.stride, conv.padding) if is_plain else None  # type: ignore[arg-type]
@@ -64,28 +64,33 @@ class PackedConv(nn.Module):
     def _convolve(
         self, x_BCHW: Tensor, residual_BCHW: Tensor | None, *, are_windows: bool
     ) -> Tensor:
-        """Call oneDNN, after packing the weights if this kind of input is new."""
+        """Call oneDNN with the packed weights."""
         geometry = self._geometry
         if are_windows:
             geometry = ((0, 0), self._weight.shape[2:], (1, 1), 1)
-        # oneDNN needs other layouts for windows, and for batches with fewer rows than threads. It
-        # would convert a wrong layout in every call, which takes longer than the convolution.
-        kind = 0 if are_windows else min(len(x_BCHW), torch.get_num_threads()).bit_length()
-        dtype = (
-            torch.get_autocast_dtype("cpu") if torch.is_autocast_enabled("cpu") else torch.float32
-        )
-        if (kind, dtype) not in self._packed_weights:
-            self._packed_weights[kind, dtype] = torch.ops.mkldnn._reorder_convolution_weight(
-                self._weight.to(dtype), *geometry, list(x_BCHW.shape)
-            )
+        dtype = get_cpu_dtype()
         convolve = torch.ops.mkldnn._convolution_pointwise
         bias = None if self._bias is None else self._bias.to(dtype)
-        operands = (self._packed_weights[kind, dtype], bias, *geometry)
+        operands = (self._pack_weight(x_BCHW.shape, geometry, dtype), bias, *geometry)
         x_BCHW = x_BCHW.to(dtype)
         if residual_BCHW is None:
             return convolve(x_BCHW, *operands, *self.activation_args)
         residual_BCHW = residual_BCHW.to(dtype)
         return convolve.binary(x_BCHW, residual_BCHW, *operands, "add", None, "relu", [], None)
+
+    def _pack_weight(self, shape: torch.Size, geometry: tuple, dtype: torch.dtype) -> Tensor:
+        """Return the weights in the layout that oneDNN chooses for a call.
+
+        The choice depends even on the batch size. oneDNN would convert any other layout in every
+        call, which can take longer than the convolution. Calls with one layout share one copy.
+        """
+        call = (shape, geometry, dtype, torch.get_num_threads())
+        if call not in self._weight_by_call:
+            weight = self._weight.to(dtype)
+            packed = torch.ops.mkldnn._reorder_convolution_weight(weight, *geometry, list(shape))
+            layout = torch.ops.mkldnn._get_mkldnn_serialized_md(packed).numpy().tobytes()
+            self._weight_by_call[call] = self._weight_by_layout.setdefault(layout, packed)
+        return self._weight_by_call[call]
 
 
 class _ConvTracer(fx.Tracer):

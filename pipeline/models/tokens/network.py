@@ -53,6 +53,8 @@ class TokenNetwork(ABC):
             to the tokens. `run_tokens` then needs the index of each patch.
         head_token_slices: The value for `PlainTransformer.head_token_slices`. It is empty if that
             value has to be measured.
+        can_shorten_last_block: Whether `run_tokens` is faster than the module's own `forward`,
+            because its last block skips the tokens that the head ignores.
     """
 
     module: Any
@@ -64,6 +66,7 @@ class TokenNetwork(ABC):
     pool_path: str = ""
     has_softmax_attention = True
     has_rotary_positions = False
+    can_shorten_last_block = False
     head_token_slices: Sequence[slice] = ()
 
     @abstractmethod

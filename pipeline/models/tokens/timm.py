@@ -86,7 +86,7 @@ class TimmVit(TimmNetwork):
         reads_prefix_only = vit.global_pool == "token" and vit.attn_pool is None
         can_skip = reads_prefix_only and not self._needs_own_forward and is_stock_layer(vit.norm)
         are_stock = [all(map(is_stock_layer, block.modules())) for block in vit.blocks]
-        self._can_shorten_last_block = can_skip and is_plain_block(vit.blocks[-1]) and are_stock[-1]
+        self.can_shorten_last_block = can_skip and is_plain_block(vit.blocks[-1]) and are_stock[-1]
         self.can_freeze_tokens = can_skip and all(map(is_plain_block, vit.blocks))
         self.can_pack_rows = self.can_freeze_tokens and all(are_stock)
         if reads_prefix_only:
@@ -127,7 +127,7 @@ class TimmVit(TimmNetwork):
             return self.run_in_forward(x_BLD, self._example_1CHW)
         x_BLD = vit.blocks[:-1](x_BLD)
         last_block = vit.blocks[-1]
-        if self._can_shorten_last_block:
+        if self.can_shorten_last_block:
             x_BLD = run_block_on_first_tokens(last_block, x_BLD, self.n_prefix_tokens)
         else:
             x_BLD = last_block(x_BLD)

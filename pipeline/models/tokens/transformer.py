@@ -99,6 +99,10 @@ class PlainTransformer:
         blank_BCHW = self._blank_1CHW.expand(len(x_BLD), -1, -1, -1)
         return replace_submodule(self._body, self._path, stub)(blank_BCHW)
 
+    def encode(self, x_BCHW: Tensor) -> Tensor:
+        """Return the body's features (B, F) for whole images, by way of `compute_features`."""
+        return self.compute_features(self.embed(x_BCHW))
+
     @property
     def can_drop_tokens(self) -> bool:
         """Whether a patch can be hidden by removing its token.

@@ -93,7 +93,7 @@ def load(kind, has_relus=False):
     options = {"name": kind, "weights_hash": "", "device": "cpu", "precision": "fp32"}
     preprocessing = build_resize_config((3, SIDE, SIDE), 0.5, 0.5)
     model = prepare_model(copy.deepcopy(network), preprocessing=preprocessing, **options)
-    return network, model.with_packed_convolutions()
+    return network, model.with_packed_weights()
 
 
 def compute_heatmap(method, model):

@@ -116,7 +116,7 @@ def test_shared_passes_are_as_close_to_fp32_as_plain_autocast():
     settings = {"weights": "random", "preprocessing": {"input_size": (3, 112, 112)}}
     with torch.inference_mode(False):
         plain = TimmModel(name="resnet18", **settings).load()
-        model = plain.with_packed_convolutions().with_mixed_precision()
+        model = plain.with_packed_weights().with_mixed_precision()
     assert model.shares_passes
     x_BCHW = torch.randn(1, 3, 112, 112).repeat(6, 1, 1, 1)
     for row, image_CHW in enumerate(x_BCHW):

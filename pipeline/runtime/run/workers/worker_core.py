@@ -60,7 +60,7 @@ class WorkerCore:
         on_fatal_error: Callable[[BaseException], None] | None,
     ):
         options = read_options(RunOptions, settings)
-        self.model = model.with_packed_convolutions()
+        self.model = model.with_packed_weights()
         self.engine = Engine(self.model, tokens_per_batch=options.engine.tokens_per_batch)
         self.is_running = False
         self.calls = TrialCalls()
