@@ -1,12 +1,13 @@
-"""Write the heatmaps of all images of a run, for use in other programs.
+"""Write the steps, pairs, masks or heatmaps of a run, for use in other programs.
 
+    pixel-quorum export out=runs/mine what=steps
+    pixel-quorum export out=runs/mine what=mask top=4
+    pixel-quorum export out=runs/mine what=masked top=flip format=tar
     pixel-quorum export out=runs/mine what=heat format=npy only=[gradcam,moxi_insertion]
-    pixel-quorum export out=runs/mine what=overlay
 
-For a method that produces heatmaps, the map has values from -1 to 1 in the cells that the run
-stores, which are at most 56 x 56. For a method that ranks regions (MoXI, SMDL), the map falls from
-1 on the first region to 0 on the last region. Running the command again writes only the missing
-maps. <to>/index is a Parquet table that lists all maps.
+`steps` and `pairs` are Parquet tables. For all other exports, <to>/index is a Parquet table that
+lists the files, and running the command again writes only the missing ones. Tables and tars are
+written anew. docs/exports.md explains the columns.
 """
 
 from dataclasses import dataclass, field
@@ -15,20 +16,15 @@ from typing import Any
 
 from omegaconf import MISSING
 
-from pixel_quorum.core.components.limits import (
-    EXPORT_FORMATS,
-    EXPORT_SIZES,
-    ROW_CHOICES,
-    at_least,
-    one_of,
-    setting,
-)
+from pixel_quorum.core.components.limits import ROW_CHOICES, at_least, one_of, setting
 from pixel_quorum.core.components.options import read_options
+from pixel_quorum.curves.export_options import FORMATS, SIZES, TABLE_KINDS, ExportOptions
 from pixel_quorum.errors import RunError
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY
 
-ALL_FORMATS = dict.fromkeys(name for formats in EXPORT_FORMATS.values() for name in formats)
+ALL_FORMATS = dict.fromkeys(name for formats in FORMATS.values() for name in formats)
+NOUNS = {"mask": "masks", "masked": "masked images", "steps": "steps", "pairs": "pairs"}
 
 
 @dataclass
@@ -36,11 +32,12 @@ class ExportConfig:
     """The settings of `pixel-quorum export`. `conf/export.yaml` explains each field."""
 
     out: str = MISSING
-    what: str = setting("heat", one_of(*EXPORT_FORMATS))
+    what: str = setting("heat", one_of(*FORMATS))
     format: str | None = setting(None, one_of(*ALL_FORMATS))
+    top: Any = None
     only: list[str] = field(default_factory=list)
     to: str | None = setting(None, WRITABLE_DIRECTORY)
-    size: str = setting("stored", one_of(*EXPORT_SIZES))
+    size: str = setting("stored", one_of(*SIZES))
     workers: int = setting(4, at_least(1))
     shards: Any = None
     plugins: list[str] = field(default_factory=list)
@@ -49,11 +46,14 @@ class ExportConfig:
 
 @entry_point("export", ExportConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Export the maps, and print their number, size and destination."""
+    """Export the maps or the table, and print their number, size and destination."""
+    config = read_options(ExportConfig, settings)
+    ExportOptions.resolve(config.what, config.format, config.size, config.top)
+
     from pixel_quorum.core.system.progress_bars import show_progress
     from pixel_quorum.curves.export import export
 
-    config = read_options(ExportConfig, settings)
+    noun, is_table = NOUNS.get(config.what, "heatmaps"), config.what in TABLE_KINDS
     result = export(
         config.out,
         config.what,
@@ -61,19 +61,26 @@ def main(settings: dict[str, Any]) -> None:
         only=config.only,
         to=config.to,
         size=config.size,
+        top=config.top,
         workers=config.workers,
         plugins=config.plugins,
         rows=config.rows,
-        progress=partial(show_progress, "exported", unit="maps"),
+        progress=partial(show_progress, "exported", unit="orders" if is_table else "maps"),
     )
     if result.failed:
-        print(f"{result.failed:,} heatmaps were left out, because their rows have failed.")
-    size = f"{result.size / 1e6:,.1f} MB"
-    print(f"{result.maps:,} heatmaps, {result.written:,} of them new, {size}: {result.to}")
+        left_out = "orders" if is_table else noun
+        print(f"{result.failed:,} {left_out} were left out, because their rows have failed.")
+    if result.undecided:
+        print(
+            f"{result.undecided:,} {noun} were left out, because their curves never flip or are "
+            "not stored whole. A size such as top=4 includes them."
+        )
+    new = "" if is_table else f" {result.written:,} of them new,"
+    print(f"{result.maps:,} {noun},{new} {result.size / 1e6:,.1f} MB: {result.to}")
     if result.problems:
         raise RunError(
-            f"{len(result.problems):,} heatmaps could not be drawn, and running the command again "
-            f"retries only these. The first error was: {result.problems[0]}"
+            f"{len(result.problems):,} {noun} could not be drawn, and running the command again "
+            f"retries them. The first error was: {result.problems[0]}"
         )
 
 

@@ -4,18 +4,14 @@ The shape suffix `hw` stands for the size of the input, and `HW` for the size of
 """
 
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any
 
 import numpy as np
-from PIL import Image
-from timm.data.transforms import CenterCropOrPad, ResizeKeepRatio
-from torchvision.transforms import CenterCrop, Compose, Grayscale, Resize, ToTensor
 
 from ..data.decoding.images import read_image_size
-from ..errors import UsageError
-from ..models import ImagePreprocessor
+from ..models.preprocessing import compute_resized_size
 from .report.image_reader import RunImageReader
 
 
@@ -38,13 +34,45 @@ def project_to_original(
     y_H, x_W = compute_input_coordinates(json.dumps(preprocessing, sort_keys=True), *size)
     map_Hw = _sample_axis(map_hw, y_H, axis=0, smooth=smooth)
     map_HW = _sample_axis(map_Hw, x_W, axis=1, smooth=smooth)
-    input_height, input_width = map_hw.shape
+    input_height, input_width = map_hw.shape[:2]
     is_row_visible_H = (y_H >= 0) & (y_H < input_height)
     is_column_visible_W = (x_W >= 0) & (x_W < input_width)
     return map_HW, is_row_visible_H[:, None] & is_column_visible_W
 
 
-@lru_cache(64)
+def project_boxes(
+    box_N4: np.ndarray, preprocessing: Mapping[str, Any], size: tuple[int, int]
+) -> np.ndarray:
+    """Return the boxes of those original pixels that `project_to_original` takes from some boxes.
+
+    A box has its left, top, right and bottom, of which the last two are exclusive.
+    """
+    y_H, x_W = compute_input_coordinates(json.dumps(preprocessing, sort_keys=True), *size)
+    projected_N4 = np.empty_like(box_N4)
+    projected_N4[:, 0::2] = np.searchsorted(x_W, box_N4[:, 0::2])
+    projected_N4[:, 1::2] = np.searchsorted(y_H, box_N4[:, 1::2])
+    return projected_N4
+
+
+def pad_to_resized(
+    pixels_hwC: np.ndarray,
+    preprocessing: Mapping[str, Any],
+    size: tuple[int, int],
+    margin_C: np.ndarray,
+) -> np.ndarray:
+    """Surround an input with the margins that were cropped from an image of the original `size`.
+
+    The preprocessing does not resize the result again, and crops exactly the input from it.
+    """
+    height, width, n_channels = pixels_hwC.shape
+    padded_hw = np.maximum(compute_resized_size(size, preprocessing), (height, width)).tolist()
+    top, left = map(_compute_crop_offset, padded_hw, (height, width), strict=True)
+    padded_HWC = np.full((*padded_hw, n_channels), margin_C, pixels_hwC.dtype)
+    padded_HWC[top : top + height, left : left + width] = pixels_hwC
+    return padded_HWC
+
+
+@lru_cache(1024)
 def compute_input_coordinates(
     preprocessing_json: str, height: int, width: int
 ) -> tuple[np.ndarray, np.ndarray]:
@@ -52,12 +80,9 @@ def compute_input_coordinates(
 
     The results are y (H,) and x (W,), in pixels from the input's top left corner. Cropped rows and
     columns lie outside the input. The arrays are cached, so do not write to them.
-
-    Raises:
-        UsageError: If the preprocessing contains a step that cannot be undone.
     """
     preprocessing = json.loads(preprocessing_json)
-    resized_height, resized_width = _compute_resized_size(preprocessing, height, width)
+    resized_height, resized_width = compute_resized_size((height, width), preprocessing)
     _, input_height, input_width = preprocessing["input_size"]
     return (
         _compute_axis_coordinates(height, resized_height, input_height),
@@ -65,39 +90,14 @@ def compute_input_coordinates(
     )
 
 
-def _compute_resized_size(
-    preprocessing: Mapping[str, Any], height: int, width: int
-) -> tuple[int, int]:
-    """Return the height and width of an image after resizing and before cropping."""
-    image: Any = Image.new("1", (width, height))  # Pillow resizes a 1-bit image almost for free.
-    for step in _flatten_transforms([ImagePreprocessor(preprocessing)]):
-        if isinstance(step, Resize | ResizeKeepRatio):
-            image = step(image)
-        elif isinstance(step, CenterCrop | CenterCropOrPad | ToTensor):
-            break
-        elif not isinstance(step, Grayscale):
-            raise UsageError(
-                f"size=image: The preprocessing step {type(step).__name__} cannot be undone. Use "
-                "size=input."
-            )
-    return image.height, image.width
-
-
-def _flatten_transforms(transforms: Iterable[Any]) -> Iterator[Any]:
-    """Yield the single steps of transforms, unpacking nested `Compose` objects."""
-    for transform in transforms:
-        if isinstance(transform, Compose):
-            yield from _flatten_transforms(transform.transforms)
-        else:
-            yield transform
-
-
 def _compute_axis_coordinates(original: int, resized: int, cropped: int) -> np.ndarray:
     """Return the input coordinates of the pixel centres on an axis with these three lengths."""
-    # The offset of a centre crop uses torchvision's rounding. It is negative for padding.
-    is_padded = resized < cropped
-    offset = -((cropped - resized) // 2) if is_padded else round((resized - cropped) / 2)
-    return (np.arange(original) + 0.5) * resized / original - offset
+    return (np.arange(original) + 0.5) * resized / original - _compute_crop_offset(resized, cropped)
+
+
+def _compute_crop_offset(resized: int, cropped: int) -> int:
+    """Return where a centre crop begins, with torchvision's rounding. Padding makes it negative."""
+    return -((cropped - resized) // 2) if resized < cropped else round((resized - cropped) / 2)
 
 
 def _sample_axis(

@@ -21,6 +21,7 @@ from ..core.storage.frozen import FrozenRows
 from ..core.storage.gaps import list_gaps
 from ..core.storage.selections import check_one_split, describe_pooled_selections
 from ..curves.analysis.aggregate import CurvesAggregate, aggregate_curves
+from ..curves.export import read_table
 from ..curves.joining import join_runs
 from ..curves.report.cells import list_cell_records
 from ..curves.report.differences import list_extremes
@@ -139,6 +140,28 @@ class MethodComparison:
         columns = ("shard", "key", "model", "method", "objective", "fingerprint")
         return self._rows.read().sort_by([(column, "ascending") for column in columns])
 
+    @cached_property
+    def steps(self) -> pa.Table:
+        """One row for each `step` of each order, as `pixel-quorum export what=steps` writes it.
+
+        It has the `patch`, its box in the original image, the `probability`, and the `gain`,
+        `own_value` and `interaction` in log-odds. All steps are read into memory on first use.
+        """
+        return self._read_tidy_table("steps")
+
+    @cached_property
+    def pairs(self) -> pa.Table:
+        """One row for each pair of patches, with its `interaction` and whether it is `confirmed`.
+
+        It is empty unless a method such as `banzhaf_pairs` has measured pairs.
+        """
+        return self._read_tidy_table("pairs")
+
+    @use_pytorch_defaults()
+    def _read_tidy_table(self, what: str) -> pa.Table:
+        run, plugins = self._aggregate.stored_rows.run, self._aggregate.options.plugins
+        return read_table(what, self._rows.directory or run, run, plugins)
+
     def __repr__(self) -> str:
         return self._document.to_text()
 
@@ -235,7 +258,7 @@ def load_comparison(
         plugins: Your packages whose classes the stored settings may name.
 
     Returns:
-        The `aucs`, `curves` and `rows`.
+        The `aucs`, `curves`, `steps`, `pairs` and `rows`.
 
     Raises:
         UsageError: If the directory has no such rows, or if two directories conflict.

@@ -4,6 +4,7 @@ import os
 import re
 from collections.abc import Collection
 
+JPEG_SIGNATURE = b"\xff\xd8"
 EXTENSIONS_BY_FORMAT = {
     "JPEG": ("jpg", "jpeg", "jpe", "jfif"),
     "MPO": ("mpo",),

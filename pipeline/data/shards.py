@@ -23,12 +23,13 @@ from .classes.class_matching import (
 )
 from .classes.label_sets import OTHER_LABELS_MEMBER
 from .classes.labels import parse_label
-from .decoding.images import describe_decoding
+from .decoding.images import describe_decoding, read_image_size
 from .description import join_examples
-from .file_types import IMAGE_EXTENSIONS
+from .file_types import IMAGE_EXTENSIONS, JPEG_SIGNATURE
 from .key_lists import KeyList
-from .members import read_sample_members
+from .members import read_member_start, read_sample_members
 from .parsing.text_reading import read_required_text
+from .sample_columns import USUAL_HEADER_BYTES
 from .samples import Sample, SampleRef
 from .selection import ShardSelection
 from .several_images import check_other_images_are_masks, find_samples_with_several_images
@@ -315,6 +316,17 @@ class Shards(ShardClasses, ShardSplits):
         """Those settings that change how the boxes in a sample's JSON are read."""
         settings = {name: getattr(self, name) for name in ("box_format", "box_units", "box_size")}
         return {name: value for name, value in settings.items() if value not in (None, 1)}
+
+    def read_size(self, ref: SampleRef, channels: int) -> tuple[int, int]:
+        """Return the height and width of a decoded image. Of a JPEG, only the header is read."""
+        name, local_ref = self._choose_image_member(ref, ()), self._archive_cache.localize(ref)
+        encoded = read_member_start(local_ref, name, USUAL_HEADER_BYTES)
+        if encoded.startswith(JPEG_SIGNATURE):  # Other formats may end with their orientation.
+            with suppress(ValueError):
+                return read_image_size(encoded, exif=self.exif, channels=channels)
+        if len(encoded) == USUAL_HEADER_BYTES:
+            encoded = read_sample_members(local_ref, [name])[name]
+        return read_image_size(encoded, exif=self.exif, channels=channels)
 
     def _choose_image_member(self, ref: SampleRef, excluded: Collection[str]) -> str:
         """Return the extension of the member that is the image, or raise ValueError.

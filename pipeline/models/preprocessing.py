@@ -193,11 +193,21 @@ def locate_input_pixels(
 
     The pixels are numbered row by row, and padding is -1.
     """
-    resize_image, *crop_steps = _create_geometry_steps(preprocessing)
-    width, height = resize_image(Image.new("L", (image_hw[1], image_hw[0]))).size
+    _, *crop_steps = _create_geometry_steps(preprocessing)
+    height, width = compute_resized_size(image_hw, preprocessing)
     numbers_HW = np.arange(1, height * width + 1, dtype=np.float32).reshape(height, width)
     cropped = Compose(crop_steps)(Image.fromarray(numbers_HW))
     return (height, width), np.asarray(cropped).astype(np.int64) - 1
+
+
+def compute_resized_size(
+    image_hw: Sequence[int], preprocessing: Mapping[str, Any]
+) -> tuple[int, int]:
+    """Return the height and width of an image after resizing and before cropping."""
+    resize_image, *_ = _create_geometry_steps(preprocessing)
+    # The pixels are not initialised, because only their number matters.
+    width, height = resize_image(Image.new("L", (image_hw[1], image_hw[0]), None)).size
+    return height, width
 
 
 def _create_geometry_steps(preprocessing: Mapping[str, Any]) -> list[Callable]:

@@ -123,5 +123,11 @@ def split_step_gains(
     own_N = np.asarray(own_value_N, dtype=np.float64)
     interaction_S = np.asarray(interaction, dtype=np.float64)
     if objective == "deletion":
-        interaction_S = -interaction_S * (own_N.shape[-1] - np.arange(interaction_S.shape[-1]))
+        n_visible_S = own_N.shape[-1] - np.arange(interaction_S.shape[-1])
+        interaction_S = convert_deletion_interactions(interaction_S, n_visible_S)
     return StepGains(np.take_along_axis(own_N, np.asarray(order, np.int64), -1), interaction_S)
+
+
+def convert_deletion_interactions(stored: np.ndarray, n_visible: int | np.ndarray) -> np.ndarray:
+    """Turn the paper's I_d into the gain minus the own value, given the players before the step."""
+    return 0.0 - stored * n_visible  # A negation would turn 0 into -0.

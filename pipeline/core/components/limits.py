@@ -29,15 +29,6 @@ QUANTITIES = (*AUC_COLUMNS, "value", NORMALISED_AUC)
 """The quantities by which methods can be compared."""
 MASK_CONTROLS = ("random", "shifted", "inverse_saliency", "full_blur", "greedy")
 """The control masks that an optimised mask of undesirable pixels is compared with."""
-EXPORT_FORMATS = {
-    "heat": ("npy", "png", "zarr"),
-    "gain": ("npy", "png", "zarr"),
-    "order": ("npy", "zarr"),
-    "overlay": ("png",),
-}
-"""The file formats that are available for each kind of exported map."""
-EXPORT_SIZES = ("stored", "input", "image")
-"""A map is exported at its stored size, or at that of the model's input or the original image."""
 
 
 class Limit(NamedTuple):

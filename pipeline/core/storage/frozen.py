@@ -35,6 +35,11 @@ class FrozenRows:
         run.map_part_paths(keep_part)
         self._rows: RunDir | pa.Table = replace(run, out=folder)
 
+    @property
+    def directory(self) -> RunDir | None:
+        """The temporary directory, which has nothing but the rows. A copy has None."""
+        return self._rows if isinstance(self._rows, RunDir) else None
+
     def read(self) -> pa.Table:
         """Read all rows."""
         return self._rows.read() if isinstance(self._rows, RunDir) else self._rows

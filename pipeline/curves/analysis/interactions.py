@@ -9,21 +9,17 @@ Only rows whose curve follows their order under the masking of their search are 
 
 import math
 from collections.abc import Callable
-from functools import partial
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from ...analysis.report.tables import Record
 from ...analysis.statistics.intervals import Interval, estimate_mean, get_min_sample_size
-from ...attribution.methods.interaction import split_step_gains
-from ...core.storage.parts import find_distinct_rows, to_float_array
+from ...core.storage.parts import to_float_array
 from ..rows import restore_method_orders
-from .curve_readout import flatten_lists
 from .scored_rows import ScoredRows
+from .step_blocks import BLOCK_COLUMNS, iter_step_blocks
 
-STEP_COLUMNS = ("order", "own_value", "interaction", "log_odds")
 CURVE_TOLERANCE = 1e-2
 """A curve that differs by more from the sum of the gains, in log-odds, follows another order."""
 
@@ -39,9 +35,9 @@ def list_interaction_shares(
     groups = [group for group in scored_rows.groups if group.has_own_masking]
     gain_N, interaction_N = parts_2N = np.full((2, len(stored_rows)), np.nan)
     for row_n, parts_2n in stored_rows.map_batches(
-        (*STEP_COLUMNS, "method_order", "flip"),
+        (*BLOCK_COLUMNS, "method_order", "flip"),
         scored_rows.mark_counted_rows(groups) & has_curve_N,
-        partial(_measure_batch, scored_rows),
+        _measure_batch,
         report_progress,
     ):
         parts_2N[:, row_n] = parts_2n
@@ -72,44 +68,24 @@ def list_interaction_shares(
     return records
 
 
-def _measure_batch(
-    scored_rows: ScoredRows, row_n: np.ndarray, table: pa.Table
-) -> tuple[np.ndarray, np.ndarray]:
+def _measure_batch(row_n: np.ndarray, table: pa.Table) -> tuple[np.ndarray, np.ndarray]:
     """Return the rows, and their gains and interactions (2, n). Unsuitable rows have NaN."""
-    table = restore_method_orders(table)
-    lengths = {name: pc.list_value_length(table[name]) for name in STEP_COLUMNS}
-    shapes = pa.table({"group": scored_rows.group_N[row_n], **lengths})
-    distinct, shape_n = find_distinct_rows(shapes, shapes.column_names)
     parts_2n = np.full((2, len(row_n)), np.nan)
-    for index, (group, n_steps, n_players, _, n_points) in enumerate(distinct):
-        if None not in distinct[index] and n_points == 1 + n_steps + (n_steps < n_players):
-            objective = scored_rows.groups[group].objective
-            parts_2n[:, shape_n == index] = _split_gains(table.filter(shape_n == index), objective)
+    flip_n = to_float_array(table["flip"])
+    for row_m, n_players, _, gains, curve_gain_mS in iter_step_blocks(restore_method_orders(table)):
+        if gains is None or curve_gain_mS is None:
+            continue
+        n_steps = curve_gain_mS.shape[1]
+        if n_steps == n_players:
+            # A search evaluates the end point again, in a batch that may round differently.
+            gains.interaction[:, -1] = curve_gain_mS[:, -1] - gains.own[:, -1]
+        follows_order_m = np.isclose(curve_gain_mS, gains.gain, atol=CURVE_TOLERANCE).all(1)
+        is_counted_mS = ~(np.arange(n_steps) >= flip_n[row_m, None])
+        parts_2n[:, row_m] = (
+            np.where(follows_order_m, gains.gain.sum(1, where=is_counted_mS), np.nan),
+            gains.interaction.sum(1, where=is_counted_mS),
+        )
     return row_n, parts_2n
-
-
-def _split_gains(rows: pa.Table, objective: str) -> tuple[np.ndarray, np.ndarray]:
-    """Return the gain of rows whose lists have equal lengths, and its part from interactions.
-
-    The gain is NaN if the curve does not follow the order.
-    """
-    order_nS, own_nN, stored_nS, real_nP = (
-        flatten_lists(rows[name])[1].reshape(len(rows), -1) for name in STEP_COLUMNS
-    )
-    own_nS, interaction_nS = split_step_gains(order_nS, objective, own_nN, stored_nS)
-    n_steps = own_nS.shape[1]
-    sign = 1 if objective == "insertion" else -1
-    real_gain_nS = sign * np.diff(real_nP)[:, :n_steps]
-    if n_steps == own_nN.shape[1]:
-        # A search evaluates the end point again, in a batch that may round differently.
-        interaction_nS[:, -1] = real_gain_nS[:, -1] - own_nS[:, -1]
-    gain_nS = own_nS + interaction_nS
-    follows_order_n = np.isclose(real_gain_nS, gain_nS, atol=CURVE_TOLERANCE).all(1)
-    is_counted_nS = ~(np.arange(n_steps) >= to_float_array(rows["flip"])[:, None])
-    return (
-        np.where(follows_order_n, gain_nS.sum(1, where=is_counted_nS), np.nan),
-        interaction_nS.sum(1, where=is_counted_nS),
-    )
 
 
 def _estimate_share(

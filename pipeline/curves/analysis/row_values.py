@@ -80,7 +80,7 @@ def read_row_values(run: RunDir, options: AggregationOptions) -> RowValues:
     stored_rows = stored_rows.select(in_subset_N)
     values = values if in_subset_N.all() else values.filter(in_subset_N)
     keys, order_fingerprints, group_N = _group_and_sort(stored_rows)
-    keys, settings = _read_settings(run, keys, options.plugins)
+    keys, settings = read_group_settings(run, keys, options.plugins)
     measures = _find_measures(stored_rows, keys, group_N, settings)
     columns = {name: to_float_array(values[name]) for name in VALUE_COLUMNS}
 
@@ -174,7 +174,7 @@ def _group_and_sort(stored_rows: StoredRows) -> tuple[list[GroupKey], list[str],
     return [keys[index] for index in order], order_fingerprints, np.argsort(order)[group_N]
 
 
-def _read_settings(
+def read_group_settings(
     run: RunDir, keys: Sequence[GroupKey], plugins: Sequence[str]
 ) -> tuple[list[GroupKey], dict[str, RowSettings]]:
     """Return the keys with the labels that only settings reveal, and all these settings."""

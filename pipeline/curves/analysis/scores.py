@@ -12,17 +12,20 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ...analysis.report import GroupName
 from ...analysis.report.content import shorten_title
 from ...analysis.report.image_reader import load_class_names
 from ...analysis.statistics.groups import IMAGE_COLUMNS, split_by_group
 from ...attribution.metrics.direction import MORE_IS_BETTER
 from ...core.cell_record import CellRecord
-from ...core.storage import RunView
+from ...core.storage import RunDir, RunView
 from ...core.storage.parts import find_distinct_rows, to_float_array
 from ...core.storage.provenance import StoredSettings
 from ...data.listings import IMAGE_OPTIONS
 from ...data.stored_images import ImageId, ImageRecord
+from ...studies.base.titles import GroupKey
 from .annotations import Annotations
+from .row_settings import RowSettings
 from .scored_rows import ScoredRows
 
 ROWS_PER_BATCH = 1 << 17
@@ -99,20 +102,13 @@ class Scores:
         scored_rows = self.scored_rows
         records = []
         for group in scored_rows.groups:
-            key, name, own = group.key, group.name, group.settings
-            shown = [key[column] for column in ("dataset", *SETTING_COLUMNS)]
-            shown.append(own.metric.name or name.metric)
-            variant = shorten_title(name.title, list(map(str, shown))).removeprefix(name.method)
+            key, own = group.key, group.settings
             records.append(
                 {
-                    "method": name.method,
-                    "metric": own.metric.name or own.metric.label or group.measure,
                     "objective": key["objective"],
                     "more_is_better": MORE_IS_BETTER[group.get_sign()],
                     "is_estimate": own.is_estimate(key["objective"]),
-                    **{column: key[column] for column in SETTING_COLUMNS},
-                    "model": name.model,
-                    "variant": variant.removeprefix(", "),
+                    **describe_group(key, group.name, own, group.measure),
                     "target_kind": _name_target_kind(own.stored),
                     "fingerprint": key["fingerprint"],
                 }
@@ -165,13 +161,7 @@ class Scores:
         """Name each row's class as its model does. A class without a name gets its index."""
         rows = pa.table({"model": self._number_models(), "class": class_N})
         pairs, pair_N = find_distinct_rows(rows, rows.column_names)
-        texts = []
-        for model, index in pairs:
-            names = self._class_names[model]
-            if index is None:
-                texts.append(None)
-            else:
-                texts.append(names[index] if 0 <= index < len(names) else str(index))
+        texts = [name_class(self._class_names[model], index) for model, index in pairs]
         return _repeat(pa.array(texts, pa.string()), pair_N)
 
     @cached_property
@@ -189,16 +179,11 @@ class Scores:
     @cached_property
     def _class_names(self) -> dict[int, list[str]]:
         """The distinct names of the classes, for each entry of `_models`."""
-        scored_rows, names_by_model = self.scored_rows, {}
-        for model in set(self._models):
-            stored = scored_rows.groups[model].settings.stored
-            names = load_class_names(scored_rows.stored_rows.run, stored, scored_rows.plugins)
-            counts = Counter(names)  # ImageNet has two classes called "crane".
-            names_by_model[model] = [
-                name if counts[name] == 1 else f"{name} ({index})"
-                for index, name in enumerate(names)
-            ]
-        return names_by_model
+        groups, run = self.scored_rows.groups, self.scored_rows.stored_rows.run
+        return {
+            x: load_distinct_class_names(run, groups[x].settings.stored, self.scored_rows.plugins)
+            for x in set(self._models)
+        }
 
     def _complete_confidences(self) -> np.ndarray:
         """Take a missing confidence from another row of the image, or from the end of a curve."""
@@ -238,6 +223,38 @@ class Scores:
         """Give each row the value of its image, given one value for each of `_image_names`."""
         image_N = self.scored_rows.stored_rows.image_N
         return _repeat(values, (np.diff(image_N, prepend=-1) != 0).cumsum() - 1)
+
+
+def describe_group(
+    key: GroupKey, name: GroupName, own: RowSettings, measure: str | None = None
+) -> dict[str, Any]:
+    """Name the method, the metric and the set-up of some rows, as all tidy tables do."""
+    shown = [key[column] for column in ("dataset", *SETTING_COLUMNS)]
+    shown.append(own.metric.name or name.metric)
+    variant = shorten_title(name.title, list(map(str, shown))).removeprefix(name.method)
+    return {
+        "method": name.method,
+        "metric": own.metric.name or own.metric.label or measure or own.metric.measure,
+        **{column: key[column] for column in SETTING_COLUMNS},
+        "model": name.model,
+        "variant": variant.removeprefix(", "),
+    }
+
+
+def load_distinct_class_names(
+    run: RunDir, stored: StoredSettings, plugins: Sequence[str]
+) -> list[str]:
+    """Return the names of a model's classes. A name that is repeated gets the class's index."""
+    names = load_class_names(run, stored, plugins)
+    counts = Counter(names)  # ImageNet has two classes called "crane".
+    return [name if counts[name] == 1 else f"{name} ({index})" for index, name in enumerate(names)]
+
+
+def name_class(names: Sequence[str], index: int | None) -> str | None:
+    """Return the name of a class, or its index if it has no name."""
+    if index is None:
+        return None
+    return names[index] if 0 <= index < len(names) else str(index)
 
 
 def _name_target_kind(stored: StoredSettings) -> str:

@@ -1,26 +1,33 @@
-"""The public functions that yield the maps of a run or write them to files."""
+"""The public functions that yield the maps and tables of a run, or write them to files."""
 
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, fields
-from importlib.util import find_spec
 from itertools import chain
 
 import numpy as np
+import pyarrow as pa
 
-from ...analysis.statistics import IMAGE_COLUMNS
-from ...core.components.limits import EXPORT_FORMATS, EXPORT_SIZES
-from ...core.storage import RunDir, Storage, open_rows
-from ...core.storage.parts import find_distinct_rows
+from ...core.facts import TRANSFORM_KEY
+from ...core.storage import RunDir, RunView, Storage, open_rows
 from ...data.run_images import check_images
 from ...errors import UsageError
+from ..export_options import MASK_KINDS, TABLE_KINDS, ExportOptions
 from ..rows import CURVES
-from .drawing import REQUIRED_COLUMNS, MapRenderer
-from .index import MapIndex
+from . import tables
+from .boxes import BoxFinder
+from .drawing import Drawing, MapRenderer, Renderer
+from .images import RowImages
+from .index import MAP_SCHEMA, MASK_SCHEMA, MapIndex
+from .masks import MaskRenderer
 from .selection import RowSelection, select_rows
 from .sinks import FileSink, ZarrSink
+from .tars import TarWriter
 from .writing import MapWriter, ProgressCallback
+
+DEFAULT_WORKERS = 4
+Progress = Callable[[int], AbstractContextManager[ProgressCallback]]
 
 logger = logging.getLogger(__name__)
 
@@ -37,8 +44,8 @@ class Map:
         objective: "insertion" or "deletion", or None if both objectives have the same map.
         target: The explained class.
         prediction: The model's top-1 class for the whole image.
-        values: A float32 (H, W) array for `heat`, an int32 (H, W) array for `order`, or an
-            (H, W, 3) array of colours between 0 and 1 for `overlay`.
+        values: A float32 (H, W) array for `heat`, an int32 (H, W) array for `order`, a Boolean
+            (H, W) array for `mask`, or (H, W, C) colours from 0 to 1 for `overlay` and `masked`.
     """
 
     dataset: str
@@ -58,10 +65,12 @@ class Exported:
     Attributes:
         to: The path or URL of the destination.
         maps: The number of requested maps that now exist, including maps from earlier exports.
+            For a table, this and `written` are its number of rows.
         written: The number of maps that this call wrote.
         size: The total bytes of the `maps`. For Zarr, this is the size before compression.
         failed: The number of maps that do not exist because their rows have failed.
         problems: An error message for each other map that could not be drawn.
+        undecided: The number of masks that do not exist because their curves show no flip.
     """
 
     to: str
@@ -69,7 +78,8 @@ class Exported:
     written: int
     size: int
     failed: int
-    problems: Sequence[str]
+    problems: Sequence[str] = ()
+    undecided: int = 0
 
 
 def _ignore_progress(n_maps: int) -> AbstractContextManager[ProgressCallback]:
@@ -83,6 +93,7 @@ def maps(
     *,
     only: Sequence[str] = (),
     size: str = "stored",
+    top: int | str | None = None,
     plugins: Sequence[str] = (),
     rows: str = "current",
 ) -> Iterator[Map]:
@@ -90,12 +101,15 @@ def maps(
 
     Args:
         out: The path or URL of the run directory.
-        what: "heat", "gain", "order" or "overlay". The package's docstring describes them.
+        what: The kind of map. The package's docstring describes them.
         only: The names of the methods to include. By default, all methods are included.
         size: "stored" leaves a heatmap at its stored size, and gives other maps the size of the
             model's input. "input" enlarges heatmaps to that size, and "image" enlarges all maps to
             the original size. With "image", pixels that the model did not see are NaN in `heat`, -1
-            in `order`, and transparent in `overlay`, which then has four channels.
+            in `order`, and transparent in `overlay`, which then has four channels. By default, a
+            `mask` has the original size, and `masked` the size before the model's crop.
+        top: For `mask` and `masked`, a number of patches, a share of the area such as "10%", or
+            "flip", which is the default, for the patches that decide the prediction.
         plugins: Other packages whose classes the run's provenance may name.
         rows: The stored rows to use: "current", "last" or "all". See `storage.open_rows`.
 
@@ -106,10 +120,21 @@ def maps(
         UsageError: If an argument is invalid, or the run lacks the requested rows. The iterator
             also raises it if the run's dataset is needed and cannot be opened.
     """
-    _resolve_format(what, None, size)
-    run = open_rows(out, CURVES, rows)
-    selection, renderer = _open_run(run, what, only, size, plugins)
-    return _iter_maps(selection, renderer)
+    options = ExportOptions.resolve(what, None, size, top)
+    if what in TABLE_KINDS:
+        raise UsageError(f"what={what}: This is a table. Use `load_comparison(out).{what}`.")
+    selection = _select_unchanged_rows(open_rows(out, CURVES, rows), options, only, plugins)
+    return _iter_maps(_create_renderer(selection, options, plugins))
+
+
+def read_table(what: str, rows: RunDir, run: RunDir, plugins: Sequence[str]) -> pa.Table:
+    """Return the table `steps` or `pairs` of some rows, whose images are those of `run`."""
+    selection = select_rows(rows, what, plugins=plugins)
+    _warn_of_own_transform(selection)
+    finder = BoxFinder(selection, RowImages(run, plugins), DEFAULT_WORKERS)
+    batches = tables.iter_batches(what, selection, finder, lambda n_finished: None)
+    schema = tables.SCHEMAS[what]
+    return pa.concat_tables([schema.empty_table(), *(batch.cast(schema) for batch in batches)])
 
 
 def export(
@@ -120,22 +145,26 @@ def export(
     only: Sequence[str] = (),
     to: str | None = None,
     size: str = "stored",
-    workers: int = 4,
+    top: int | str | None = None,
+    workers: int = DEFAULT_WORKERS,
     plugins: Sequence[str] = (),
     rows: str = "current",
-    progress: Callable[[int], AbstractContextManager[ProgressCallback]] = _ignore_progress,
+    progress: Progress = _ignore_progress,
 ) -> Exported:
     """Write the maps of a run that are missing or outdated, and a Parquet index of all maps.
 
-    Earlier maps of images that have since been removed or changed are deleted.
+    Earlier maps of images that have since been removed or changed are deleted. Tables and tars are
+    always written anew.
 
     Args:
         out: The path or URL of the run directory.
-        what: "heat", "gain", "order" or "overlay". The package's docstring describes them.
-        format: "npy", "png" or "zarr". The default is "png" for overlays and "npy" otherwise.
+        what: The kind of map or table. The package's docstring describes them.
+        format: A format that `export_options.FORMATS` lists for `what`, or None for the first.
         only: The names of the methods to include. By default, all methods are included.
-        to: The destination directory or fsspec URL. The default is `<out>/maps/<what>_<format>`.
+        to: The destination directory or fsspec URL. The default is `<out>/maps/<what>_<format>`,
+            or `<out>/<what>` for a table.
         size: "stored", "input" or "image", as for `maps`. The last two end the default of `to`.
+        top: The patches of a mask, as for `maps`. It is part of the default of `to`.
         workers: The number of threads that draw and write maps.
         plugins: Other packages whose classes the run's provenance may name.
         rows: The stored rows to use: "current", "last" or "all". See `storage.open_rows`.
@@ -151,23 +180,42 @@ def export(
             the destination contains another export.
         RunError: If a file cannot be written.
     """
-    format = _resolve_format(what, format, size)
+    options = ExportOptions.resolve(what, format, size, top)
     run = open_rows(out, CURVES, rows)
-    selection, renderer = _open_run(run, what, only, size, plugins)
-    plain_size = "stored" if what in ("heat", "gain") else "input"
-    size = plain_size if size == "stored" else size
-    default_name = f"{what}_{format}" if size == plain_size else f"{what}_{format}_{size}"
-    destination = Storage(to or f"{out.rstrip('/')}/maps/{default_name}")
-    description = {"what": what, "format": format, "size": size}
-    if to is not None:  # An export inside the run directory may be moved together with the run.
-        description["out"] = selection.run.path()
-    index = MapIndex(destination, description)
-    sink = ZarrSink(destination, what, index) if format == "zarr" else FileSink(destination, format)
-    writer = MapWriter(renderer, index, sink)
-    if run.outdated:
-        writer.remove_outdated_maps(run.outdated)
+    selection = _select_unchanged_rows(run, options, only, plugins)
     with progress(selection.n_maps) as report_progress:
-        writer.run(selection.iter_images(REQUIRED_COLUMNS), workers, report_progress)
+        write = _write_table if what in TABLE_KINDS else _write_maps
+        return write(selection, options, to, workers, plugins, report_progress)
+
+
+def _write_maps(
+    selection: RowSelection,
+    options: ExportOptions,
+    to: str | None,
+    workers: int,
+    plugins: Sequence[str],
+    report_progress: ProgressCallback,
+) -> Exported:
+    run, has_masks = selection.run, options.what in MASK_KINDS
+    renderer = _create_renderer(selection, options, plugins)
+    destination = Storage(to or f"{run.out.rstrip('/')}/{options.folder}")
+    # An export inside the run directory may be moved together with the run.
+    description = options.description | ({} if to is None else {"out": run.path()})
+    index = MapIndex(destination, description, MASK_SCHEMA if has_masks else MAP_SCHEMA)
+    if options.format == "tar":
+        writer = TarWriter(renderer, index, destination)
+    else:
+        sink = (
+            ZarrSink(destination, options.what, index)
+            if options.format == "zarr"
+            else FileSink(destination, options.format)
+        )
+        writer = MapWriter(renderer, index, sink)
+        if isinstance(run, RunView) and run.outdated:
+            writer.remove_outdated_maps(run.outdated)
+    writer.run(renderer.iter_images(), workers, report_progress)
+    if has_masks:
+        index.save_as_csv()
     return Exported(
         to=destination.out,
         maps=writer.n_existing + writer.n_written,
@@ -175,46 +223,73 @@ def export(
         size=writer.total_bytes,
         failed=selection.n_failed,
         problems=writer.problems,
+        undecided=renderer.n_undecided if isinstance(renderer, MaskRenderer) else 0,
     )
 
 
-def _resolve_format(what: str, format: str | None, size: str) -> str:
-    """Return the format or its default for `what`, or raise `UsageError` for invalid values."""
-    for name, value, choices in (("what", what, EXPORT_FORMATS), ("size", size, EXPORT_SIZES)):
-        if value not in choices:
-            raise UsageError(f"{name}={value}: The value must be one of {', '.join(choices)}.")
-    allowed_formats = EXPORT_FORMATS[what]
-    format = format or allowed_formats[0]
-    if format not in allowed_formats:
-        raise UsageError(
-            f"format={format}: This format cannot store what={what}. Use "
-            f"format={' or '.join(allowed_formats)}."
-        )
-    if format == "zarr" and find_spec("zarr") is None:
-        raise UsageError(
-            "format=zarr: Zarr is not installed. Run `pip install 'pixel-quorum[zarr]'`."
-        )
-    return format
-
-
-def _open_run(
-    run: RunDir, what: str, only: Sequence[str], size: str, plugins: Sequence[str]
-) -> tuple[RowSelection, MapRenderer]:
-    """Select the rows of a run that become maps, and create the renderer for them."""
-    selection = select_rows(run, only, split_by_metric=what == "overlay")
-    images = run.map_part_tables(
-        IMAGE_COLUMNS, lambda _, x: find_distinct_rows(x, IMAGE_COLUMNS)[0]
+def _write_table(
+    selection: RowSelection,
+    options: ExportOptions,
+    to: str | None,
+    workers: int,
+    plugins: Sequence[str],
+    report_progress: ProgressCallback,
+) -> Exported:
+    run, what = selection.run, options.what
+    finder = BoxFinder(selection, RowImages(run, plugins), workers)
+    batches = tables.iter_batches(what, selection, finder, report_progress)
+    if (first := next(batches, None)) is None:
+        advice = " Add banzhaf_pairs or pairwise to the run's methods." * (what == "pairs")
+        raise UsageError(f"what={what}: The selected rows have no {what}.{advice}")
+    storage, folder = (Storage(to), []) if to else (Storage(run.out), [options.folder])
+    n_rows, n_bytes = tables.write_batches(what, chain([first], batches), storage, folder)
+    return Exported(
+        to=to or f"{run.out.rstrip('/')}/{options.folder}",
+        maps=n_rows,
+        written=n_rows,
+        size=n_bytes,
+        failed=selection.n_failed,
     )
-    check_images(run, chain.from_iterable(images), plugins)
-    return selection, MapRenderer(run, what, size, plugins)
 
 
-def _iter_maps(selection: RowSelection, renderer: MapRenderer) -> Iterator[Map]:
+def _select_unchanged_rows(
+    run: RunDir, options: ExportOptions, only: Sequence[str], plugins: Sequence[str]
+) -> RowSelection:
+    """Select the rows of an export, or raise `UsageError` if their images have changed."""
+    selection = select_rows(run, options.what, only, plugins)
+    check_images(run, selection.images, plugins)
+    if options.size == "image" or options.what in TABLE_KINDS:
+        _warn_of_own_transform(selection)
+    return selection
+
+
+def _warn_of_own_transform(selection: RowSelection) -> None:
+    """Say so if the run has never seen the original images, in which boxes and masks should lie."""
+    fingerprints = {group["fingerprint"] for group in selection.groups}
+    if any(
+        TRANSFORM_KEY in x.model_facts for x in selection.run.read_stored_settings(fingerprints)
+    ):
+        logger.warning(
+            "The run has only the results of your transform, so boxes and masks lie in these, and "
+            "not in the original images."
+        )
+
+
+def _create_renderer(
+    selection: RowSelection, options: ExportOptions, plugins: Sequence[str]
+) -> Renderer:
+    images = RowImages(selection.run, plugins)
+    if options.what in MASK_KINDS:
+        return MaskRenderer(selection, images, options)
+    return MapRenderer(selection, images, options, plugins)
+
+
+def _iter_maps(renderer: Renderer) -> Iterator[Map]:
     """Draw the map of every successful selected row, and log the maps that cannot be drawn."""
     columns = [field.name for field in fields(Map) if field.name != "values"]
-    for rows in selection.iter_images(REQUIRED_COLUMNS):
+    for rows in renderer.iter_images():
         for row, result in renderer.image([row for row in rows if row["status"] == "ok"]):
-            if isinstance(result, np.ndarray):
-                yield Map(**{column: row[column] for column in columns}, values=result)
+            if isinstance(result, Drawing):
+                yield Map(**{column: row[column] for column in columns}, values=result.values)
             else:
                 logger.warning("%s", result)

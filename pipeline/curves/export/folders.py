@@ -48,13 +48,14 @@ def assign_folders(
     groups: Sequence[GroupKey],
     *,
     split_by_metric: bool,
+    split_by_objective: bool,
 ) -> list[MapFolder]:
     """Return the folder of each group of rows. A shared folder is named after its first group.
 
     With `split_by_metric`, groups with the same order get separate folders if their metric, curve
-    masking or objective differs.
+    masking or objective differs. With `split_by_objective`, only their objective does that.
     """
-    map_ids = [_get_map_id(group, split_by_metric) for group in groups]
+    map_ids = [get_map_id(group, split_by_metric) for group in groups]
     first_groups: dict[str, GroupKey] = {}
     objectives = defaultdict[str, set[str]](set)
     for map_id, group in zip(map_ids, groups, strict=True):
@@ -62,7 +63,7 @@ def assign_folders(
         objectives[map_id].add(group["objective"])
     with_several_objectives = {map_id for map_id in objectives if len(objectives[map_id]) > 1}
     shared_by_objectives: set[str] = set()
-    if with_several_objectives and not split_by_metric:
+    if with_several_objectives and not (split_by_metric or split_by_objective):
         shared_by_objectives = _find_shared_maps(run, groups, with_several_objectives)
 
     ignored_labels = {} if split_by_metric else {"judge": None, "curve_masking": None}
@@ -83,7 +84,7 @@ def assign_folders(
     return folders
 
 
-def _get_map_id(group: GroupKey, split_by_metric: bool) -> str:
+def get_map_id(group: GroupKey, split_by_metric: bool) -> str:
     """Return the fingerprint that all rows with the same map have in common.
 
     This is normally the fingerprint of the order. An order from another model is not shared with
@@ -96,7 +97,7 @@ def _get_map_id(group: GroupKey, split_by_metric: bool) -> str:
 
 def _find_shared_maps(run: RunDir, groups: Sequence[GroupKey], candidates: set[str]) -> set[str]:
     """Return the candidate map IDs whose objectives have the same map for every image."""
-    all_map_ids = {group["fingerprint"]: _get_map_id(group, False) for group in groups}
+    all_map_ids = {group["fingerprint"]: get_map_id(group, False) for group in groups}
     map_ids = {
         fingerprint: map_id for fingerprint, map_id in all_map_ids.items() if map_id in candidates
     }

@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...core.storage import Storage, parts
+from ...core.system.csv_text import format_csv
 from ...core.system.file_names import shard_to_name
 from ...errors import UsageError
 from .write_errors import write_file
@@ -25,7 +26,7 @@ OTHER_DESTINATION_HINT = "choose another to=<directory or URL>, or remove the ex
 
 
 class IndexEntry(NamedTuple):
-    """One row of the index. The field names are its columns.
+    """One row of the index. The field names are its columns, and only masks have the optional ones.
 
     Attributes:
         objective: "insertion" or "deletion", or None if both objectives have the same map.
@@ -33,8 +34,8 @@ class IndexEntry(NamedTuple):
         prediction: The model's top-1 class for the whole image.
         fingerprint: The fingerprint of the row that the map was drawn from.
         content: The row's hash of the image and its label.
-        path: The map's file or Zarr group, relative to the destination.
-        place: The map's index in its Zarr array, or None for a file.
+        path: The map's file, tar or Zarr group, relative to the destination.
+        place: The map's index in its tar or Zarr array, or None for a file.
         size: The size of the map in bytes.
     """
 
@@ -51,12 +52,27 @@ class IndexEntry(NamedTuple):
     path: str
     place: int | None
     size: int
+    label: int | None = None
+    class_name: str | None = None
+    target_name: str | None = None
+    metric: str | None = None
+    curve_masking: str | None = None
+    variant: str | None = None
+    n_patches: int | None = None
+    area: float | None = None
+    probability: float | None = None
+    confidence: float | None = None
+    blank_probability: float | None = None
 
 
-INTEGER_COLUMNS = {"target", "prediction", "place", "size"}
-INDEX_SCHEMA = pa.schema(
-    [(name, pa.int64() if name in INTEGER_COLUMNS else pa.string()) for name in IndexEntry._fields]
+FILE_COLUMNS = ("path", "place", "size")
+DRAWN_COLUMNS = ("n_patches", "area", "probability", "confidence", "blank_probability")
+"""The columns that a `Drawing` gives. All others but the `FILE_COLUMNS` come from the row."""
+_TYPES = dict.fromkeys(DRAWN_COLUMNS, pa.float64()) | dict.fromkeys(
+    ("target", "prediction", "place", "size", "label", "n_patches"), pa.int64()
 )
+MASK_SCHEMA = pa.schema((name, _TYPES.get(name, pa.string())) for name in IndexEntry._fields)
+MAP_SCHEMA = pa.schema(x for x in MASK_SCHEMA if x.name not in IndexEntry._field_defaults)
 
 
 class MapIndex:
@@ -68,7 +84,10 @@ class MapIndex:
         UsageError: If the destination contains an export with another description.
     """
 
-    def __init__(self, destination: Storage, description: Mapping[str, str]):
+    def __init__(
+        self, destination: Storage, description: Mapping[str, str], schema: pa.Schema = MAP_SCHEMA
+    ):
+        self._schema = schema
         self._destination = destination
         self._description = dict(description)
         self._shard: str | None = None
@@ -162,8 +181,13 @@ class MapIndex:
         if self._shard is None or not self._has_unsaved_changes:
             return
         rows = [entry._asdict() for entry in self._entries.values()]
-        content = parts.serialize_table(parts.build_table(rows, self._description, INDEX_SCHEMA))
+        content = parts.serialize_table(parts.build_table(rows, self._description, self._schema))
         path = self._destination.path(INDEX_DIRECTORY, f"{shard_to_name(self._shard)}.parquet")
         write_file(self._destination, path, content)
         self._last_save_time = time.monotonic()
         self._has_unsaved_changes = False
+
+    def save_as_csv(self) -> None:
+        """Write the entries of all shards to `<to>/index.csv`, for spreadsheets."""
+        text = format_csv(self._schema.names, (entry._asdict() for entry in self.iter_entries()))
+        write_file(self._destination, self._destination.path("index.csv"), text.encode())

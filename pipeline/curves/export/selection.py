@@ -1,24 +1,30 @@
-"""Select the rows of a run that become maps: one row for each image and folder.
+"""Select the rows of a run that are exported: one row for each image and folder.
+
+A table has no folders on disk, but uses them in the same way, so that it lists nothing twice.
 
 The shape suffix R stands for rows, and G for groups of rows.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import groupby
+from functools import cached_property
+from itertools import chain, groupby
 from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ...analysis.statistics import IMAGE_COLUMNS
+from ...attribution.methods.banzhaf_pairs import BanzhafPairs
 from ...core.components import suggest_names
 from ...core.storage import RunDir
 from ...core.storage.parts import find_distinct_rows
 from ...errors import RunError, UsageError
 from ...studies.base.titles import GroupKey
-from ..rows import restore_method_orders
-from .folders import GROUP_COLUMNS, MapFolder, assign_folders
+from ..export_options import MASK_KINDS
+from .folders import GROUP_COLUMNS, MapFolder, assign_folders, get_map_id
+from .results import StoredResults
 
 ROWS_PER_BATCH = 64
 NOT_EXPORTED = -1
@@ -34,6 +40,7 @@ class RowSelection:
         selected_by_part: For each result file, a boolean array that marks the selected rows. A
             failed row is selected if its image and folder have no successful row.
         folders: The folder for each (fingerprint, objective).
+        groups: The labels of the groups that have a selected and successful row.
         n_maps: The number of selected rows that were successful.
         n_failed: The number of selected rows that failed.
     """
@@ -41,14 +48,34 @@ class RowSelection:
     run: RunDir
     selected_by_part: Mapping[str, np.ndarray]
     folders: Mapping[tuple[str, str], MapFolder]
+    groups: Sequence[Row]
+    results: StoredResults
     n_maps: int
     n_failed: int
 
-    def iter_images(self, columns: Sequence[str]) -> Iterator[list[Row]]:
-        """Read the selected rows in small batches, and yield them image by image.
+    @cached_property
+    def images(self) -> list[tuple[str, ...]]:
+        """The dataset, the shard and the key of every image of the run, selected or not."""
+        by_part = self.run.map_part_tables(
+            IMAGE_COLUMNS, lambda _, table: find_distinct_rows(table, IMAGE_COLUMNS)[0]
+        )
+        return list(dict.fromkeys(chain.from_iterable(by_part)))
+
+    def iter_images(
+        self, columns: Sequence[str], prepare: Callable[[pa.Table], pa.Table]
+    ) -> Iterator[list[Row]]:
+        """Yield the selected rows image by image, after applying `prepare` to each batch.
 
         Each row also has its "folder", and its "objective" is None if all objectives share the map.
         The stored objective is "row_objective".
+        """
+        for table in self.iter_tables(columns, ROWS_PER_BATCH):
+            rows = map(self._add_folder, prepare(table).to_pylist())
+            for _, image_rows in groupby(rows, lambda row: (row["shard"], row["key"])):
+                yield list(image_rows)
+
+    def iter_tables(self, columns: Sequence[str], max_rows: int) -> Iterator[pa.Table]:
+        """Read the selected rows in batches.
 
         Raises:
             RunError: If a result file has disappeared since the rows were selected.
@@ -56,13 +83,9 @@ class RowSelection:
         for part_name, selected_R in self.selected_by_part.items():
             start = 0
             try:
-                for table in self.run.iter_part_batches(part_name, columns, ROWS_PER_BATCH):
-                    is_selected = pa.array(selected_R[start : start + len(table)])
+                for table in self.run.iter_part_batches(part_name, columns, max_rows):
+                    yield table.filter(pa.array(selected_R[start : start + len(table)]))
                     start += len(table)
-                    selected = restore_method_orders(table.filter(is_selected))
-                    rows = map(self._add_folder, selected.to_pylist())
-                    for _, image_rows in groupby(rows, lambda row: (row["shard"], row["key"])):
-                        yield list(image_rows)
             except FileNotFoundError:
                 raise RunError(
                     f"out={self.run.out}: The file {part_name} disappeared during the export, "
@@ -87,12 +110,11 @@ class _PartSummary(NamedTuple):
 
 
 def select_rows(
-    run: RunDir, only: Sequence[str] = (), *, split_by_metric: bool = False
+    run: RunDir, what: str, only: Sequence[str] = (), plugins: Sequence[str] = ()
 ) -> RowSelection:
-    """Scan a run and select one row for each map, keeping only a few bytes per row in memory.
+    """Scan a run and select the rows of an export, keeping only a few bytes per row in memory.
 
-    A successful row is preferred to a failed row. An empty `only` includes all methods. With
-    `split_by_metric`, rows that evaluate the same order differently are separate maps.
+    A successful row is preferred to a failed row. An empty `only` includes all methods.
 
     Raises:
         UsageError: If the run has no rows, or no rows of a requested method.
@@ -100,14 +122,20 @@ def select_rows(
     summaries = run.map_part_tables([*GROUP_COLUMNS, "shard", "key", "status"], _summarize_part)
     _check_methods(run, summaries, only)
     groups, group_index_R = _merge_groups(summaries)
-    folders = assign_folders(
-        run, run.read_stored_settings(), groups, split_by_metric=split_by_metric
-    )
-    folder_index_R = _number_folders(folders, groups, only)[group_index_R]
     image_hash_R = np.concatenate([summary.image_hash_R for summary in summaries])
     is_ok_R = np.concatenate([summary.is_ok_R for summary in summaries])
-    selected_R = _mark_preferred_rows(folder_index_R, image_hash_R, is_ok_R, group_index_R)
+    # A failed row may lack some labels, so those of a successful row replace them.
+    labelled = [*groups, *(groups[index] for index in np.unique(group_index_R[is_ok_R]))]
+    keys = {(group["fingerprint"], group["objective"]): group for group in labelled}
+    results = StoredResults(run, list(keys.values()), plugins)
+
+    folders = _choose_folders(run, what, groups, results)
+    folder_index_R = _number_folders(folders, groups, only)[group_index_R]
+    rank_G = _rank_curves(what, groups, results) if what in MASK_KINDS else np.arange(len(groups))
+    selected_R = _mark_preferred_rows(folder_index_R, image_hash_R, is_ok_R, rank_G[group_index_R])
     selected_R &= folder_index_R != NOT_EXPORTED
+    if what == "pairs":  # Such rows have the pairs of the model on which their order was found.
+        selected_R &= np.array([group["order_model"] is None for group in groups])[group_index_R]
 
     part_ends = np.cumsum([len(summary.is_ok_R) for summary in summaries])
     part_selections = zip(summaries, np.split(selected_R, part_ends[:-1]), strict=True)
@@ -118,6 +146,8 @@ def select_rows(
             (group["fingerprint"], group["objective"]): folder
             for group, folder in zip(groups, folders, strict=True)
         },
+        groups=[groups[index] for index in np.unique(group_index_R[selected_R & is_ok_R])],
+        results=results,
         n_maps=int((selected_R & is_ok_R).sum()),
         n_failed=int((selected_R & ~is_ok_R).sum()),
     )
@@ -168,6 +198,43 @@ def _get_preference_key(group: GroupKey) -> tuple[bool, bool, str]:
     )
 
 
+def _choose_folders(
+    run: RunDir, what: str, groups: Sequence[Row], results: StoredResults
+) -> list[MapFolder]:
+    """Return the folder of each group. An image's steps differ by metric, and its pairs do not."""
+    if what == "steps":
+        return [MapFolder(f"{x['fingerprint']}.{x['objective']}", x["objective"]) for x in groups]
+    if what == "pairs":
+        folders = []
+        for group in groups:
+            is_shared = isinstance(results.settings[group["fingerprint"]].method, BanzhafPairs)
+            objective = None if is_shared else group["objective"]
+            folders.append(MapFolder(f"{get_map_id(group, False)}.{objective}", objective))
+        return folders
+    return assign_folders(
+        run,
+        run.read_stored_settings(),
+        groups,
+        split_by_metric=what == "overlay",
+        split_by_objective=what in MASK_KINDS,
+    )
+
+
+def _rank_curves(what: str, groups: Sequence[Row], results: StoredResults) -> np.ndarray:
+    """Rank the groups by how well their curves describe a mask. The best group has rank 0."""
+
+    def list_drawbacks(group: Row) -> tuple[bool, ...]:
+        metric = results.settings[group["fingerprint"]].metric
+        return (
+            what == "masked" and results.build_drawable_masking(group) is None,
+            not results.has_step_curve(group),
+            metric.curve_points is not None,
+            metric.ranks_pixels,
+        )
+
+    return np.argsort(sorted(range(len(groups)), key=lambda index: list_drawbacks(groups[index])))
+
+
 def _number_folders(
     folders: Sequence[MapFolder], groups: Sequence[GroupKey], only: Sequence[str]
 ) -> np.ndarray:
@@ -183,10 +250,10 @@ def _mark_preferred_rows(
     folder_index_R: np.ndarray,
     image_hash_R: np.ndarray,
     is_ok_R: np.ndarray,
-    group_index_R: np.ndarray,
+    rank_R: np.ndarray,
 ) -> np.ndarray:
-    """Mark one row for each folder and image: a successful row, and then the lowest group index."""
-    sorted_rows = np.lexsort((group_index_R, ~is_ok_R, image_hash_R, folder_index_R))
+    """Mark one row for each folder and image: a successful row, and then the lowest rank."""
+    sorted_rows = np.lexsort((rank_R, ~is_ok_R, image_hash_R, folder_index_R))
     folders = folder_index_R[sorted_rows]
     images = image_hash_R[sorted_rows]
     starts_new_map = (folders[1:] != folders[:-1]) | (images[1:] != images[:-1])

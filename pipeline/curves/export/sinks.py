@@ -24,7 +24,9 @@ CHUNK_BYTES = 4_000_000
 """The target size of a Zarr chunk. A chunk always contains at least one map."""
 IMAGE_ARRAYS = ("shard", "key")
 """The arrays of a Zarr group that identify the image of each map."""
-PNG_MODES_BY_CHANNELS = {2: "LA", 3: "RGB", 4: "RGBA"}
+PNG_MODES_BY_CHANNELS = {1: "L", 2: "LA", 3: "RGB", 4: "RGBA"}
+PNG_CHANNELS = (1, 3)
+"""The numbers of a model's channels with which its images are written as PNG."""
 
 PendingMap = tuple[IndexEntry, np.ndarray]
 
@@ -70,6 +72,13 @@ class FileSink:
 
     def finish(self) -> None:
         """Do nothing, because files need no clean-up at the end of an export."""
+
+
+def encode_member(values: np.ndarray, prefix: str = "") -> dict[str, bytes]:
+    """Encode a mask or an image for a tar, under its extension. Unusual channels need an array."""
+    if values.ndim == 2 or values.shape[2] in PNG_CHANNELS:
+        return {f"{prefix}png": _encode_png(values)}
+    return {f"{prefix}npy": encode_npy(values)}
 
 
 def _encode_png(values: np.ndarray) -> bytes:

@@ -4,12 +4,10 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from itertools import groupby
 
-import numpy as np
-
 from ...core.storage import OutdatedRows
 from ...core.system.threads import map_ahead
-from .drawing import MapRenderer
-from .index import IndexEntry, MapIndex
+from .drawing import Drawing, Renderer
+from .index import DRAWN_COLUMNS, IndexEntry, MapIndex
 from .selection import Row
 from .sinks import FileSink, ZarrSink
 
@@ -24,7 +22,7 @@ class MapWriter:
     has an error message for each map that could not be drawn.
     """
 
-    def __init__(self, renderer: MapRenderer, index: MapIndex, sink: FileSink | ZarrSink):
+    def __init__(self, renderer: Renderer, index: MapIndex, sink: FileSink | ZarrSink):
         self._renderer = renderer
         self._index = index
         self._sink = sink
@@ -82,7 +80,7 @@ class MapWriter:
                         self._sink.remove(stored_entry)
                         self._index.remove(stored_entry)
                     continue
-                entry = _build_entry(row, path, stored_entry)
+                entry = build_entry(row, path, stored_entry)
                 if entry == stored_entry:
                     n_up_to_date += 1
                     self.total_bytes += entry.size
@@ -97,8 +95,8 @@ class MapWriter:
         """Draw and store an image's maps. Return their number, and the entries now on storage."""
         entries: list[IndexEntry] = []
         for row, result in self._renderer.image(rows):
-            if isinstance(result, np.ndarray):
-                entries += self._sink.put(row["entry"], result)
+            if isinstance(result, Drawing):
+                entries += self._sink.put(row["entry"]._replace(**result.facts), result.values)
             else:
                 self.problems.append(str(result))
         return len(rows), entries
@@ -111,9 +109,9 @@ class MapWriter:
             self.total_bytes += entry.size
 
 
-def _build_entry(row: Row, path: str, stored_entry: IndexEntry | None) -> IndexEntry:
-    """Return the index entry for a row's map, keeping the slot and size of a stored entry."""
-    columns = {name: row[name] for name in IndexEntry._fields if name in row}
+def build_entry(row: Row, path: str, stored_entry: IndexEntry | None) -> IndexEntry:
+    """Return the index entry for a row's map, keeping what drawing has added to a stored entry."""
+    columns = {x: row[x] for x in IndexEntry._fields if x in row and x not in DRAWN_COLUMNS}
     if stored_entry is None:
         return IndexEntry(**columns, path=path, place=None, size=0)
-    return IndexEntry(**columns, path=path, place=stored_entry.place, size=stored_entry.size)
+    return stored_entry._replace(**columns)

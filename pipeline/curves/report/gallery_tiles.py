@@ -19,7 +19,7 @@ from ...core.storage.provenance import keep_distinct_settings
 from ...errors import UsageError
 from ..analysis.row_settings import RowSettings, mark_whole_curves, read_row_settings
 from ..rows import get_method_order
-from ..stored_gains import find_gaining_players
+from ..stored_gains import find_gaining_players, read_pair_interactions
 from .column_titles import build_column_titles, describe_as_column
 from .pair_links import describe_pairs, draw_links, iter_pair_rows
 
@@ -247,7 +247,7 @@ def _encode_row(row: GalleryRow, reader: RunImageReader) -> dict[str, Any]:
         "flip": row["flip"] if follows_order else None,
         "order": encoding.encode_integers(row["order"]),
         "heat": encoding.encode_unit_uint8(compute_row_heatmap(row, reader)),
-        "pairs": _encode_pairs(row["pairs"]) if shows_matrix else None,
+        "pairs": _encode_pairs(row) if shows_matrix else None,
     }
     if "phase_a" in _get_details(row):
         return tile
@@ -285,10 +285,11 @@ def _build_search_fields(row: GalleryRow, reader: RunImageReader) -> SearchField
     return fields
 
 
-def _encode_pairs(pairs: Sequence[float]) -> dict[str, float | str]:
-    """Encode pairwise interactions, given in `torch.triu_indices` order, with 0 mapped to 0.5."""
-    largest = max(map(abs, pairs)) or 1.0
-    scaled = 0.5 + np.asarray(pairs) / largest / 2
+def _encode_pairs(row: GalleryRow) -> dict[str, float | str]:
+    """Encode pairwise interactions in `torch.triu_indices` order, with 0 mapped to 0.5."""
+    pairs_P = read_pair_interactions(row, row["pairs"], row["settings"].method)
+    largest = float(np.abs(pairs_P).max()) or 1.0
+    scaled = 0.5 + pairs_P / largest / 2
     return {"largest": largest, "halves": encoding.encode_unit_uint8(scaled)}
 
 

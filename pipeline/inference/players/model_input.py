@@ -18,6 +18,7 @@ from ...data.decoding.images import (
     read_image_size,
     read_sample_image,
 )
+from ...data.file_types import JPEG_SIGNATURE
 from ...models import ImagePreprocessor
 
 MIN_LARGE_PIXELS = 1_000_000
@@ -47,7 +48,7 @@ def read_draft(sample: Sample, channels: int, min_side: int) -> Image.Image | np
 
     The pixels differ slightly from those of a full decoding, so stored predictions never use them.
     """
-    is_plain_jpeg = sample.encoded.startswith(b"\xff\xd8") and sample.window is None
+    is_plain_jpeg = sample.encoded.startswith(JPEG_SIGNATURE) and sample.window is None
     if not (is_plain_jpeg and channels in (1, 3) and _is_large(sample, channels)):
         return read_sample_image(sample, channels)
     image = open_image(sample.encoded)

@@ -470,7 +470,7 @@ def test_invalid_settings_are_rejected_before_anything_is_written(run, overrides
 
 
 def test_missing_zarr_and_an_occupied_destination_are_rejected(run, tmp_path, monkeypatch):
-    monkeypatch.setattr("pixel_quorum.curves.export.api.find_spec", lambda name: None)
+    monkeypatch.setattr("pixel_quorum.curves.export_options.find_spec", lambda name: None)
     with pytest.raises(UsageError, match=r"pip install 'pixel-quorum\[zarr\]'"):
         export(run.out, format="zarr")
     to = str(tmp_path / "to")
