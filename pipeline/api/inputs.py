@@ -34,6 +34,7 @@ from ..models.text_models import is_multimodal_processor, wrap_text_model
 from ..models.timm import read_preprocessing
 from ..models.transformers import TransformersModel
 from ..models.transformers_utils import is_transformers_model
+from ..preflight.input_scale import IMAGENET_NORMALISATION, describe_other_normalisation
 from .borrowing import borrow_module, use_full_precision, use_pytorch_defaults
 from .caller_warnings import warn_caller
 from .images import InputImage
@@ -53,6 +54,9 @@ N_INSPECTED_IMAGES = 8
 """The number of images that are read before the model is first run on their size."""
 MAX_DENORMALISED_VALUE = 20
 """A tensor is rejected if undoing the normalisation gives a larger pixel value. White is 1."""
+IMAGENET_RANGE = (-2.12, 2.65)
+MIN_IMAGENET_EXTENT = 1.5
+"""Tensors within this range that fall so far below 0 have ImageNet's normalisation."""
 
 
 def resolve_model(
@@ -118,6 +122,7 @@ def prepare_model_and_stream(
             )
         except UsageError:
             raise rgb_error from None
+    _check_released_normalisation(prepared_model, first_images, transform, tensors)
     if transform is None and "interpolation" in prepared_model.preprocessing:
         transform = prepared_model.transform
     later_tensors = (_prepare_later_image(prepared_model, image, transform) for image in images)
@@ -356,6 +361,22 @@ def _check_tensor_range(
             f"Normalise them with the model's mean ({mean:.3g}) and std ({std:.3g}). If your "
             "module takes such values, pass transform=torchvision.transforms.ToTensor()."
         )
+
+
+def _check_released_normalisation(
+    model: Model, images: Sequence[InputImage], transform: Transform | None, tensors: list[Tensor]
+) -> None:
+    """Refuse a transform, or tensors, whose normalisation contradicts released weights."""
+    low, high = map(float, torch.stack(tensors).aminmax())
+    if transform is not None:
+        used = measure_normalisation(transform, images)
+        is_known = any(used["mean"]) or low >= 0
+    else:
+        used = IMAGENET_NORMALISATION
+        is_known = IMAGENET_RANGE[0] < low < -MIN_IMAGENET_EXTENT and high < IMAGENET_RANGE[1]
+        is_known = is_known and isinstance(images[0], Tensor)
+    if is_known and (problem := describe_other_normalisation(model, used)):
+        raise UsageError(f"images: {problem}")
 
 
 def _check_is_normalised(max_value: float, preprocessing: Mapping[str, Any]) -> None:

@@ -162,6 +162,13 @@ class ClassifiedSample:
             ranks.append((logits_K >= max(own, default=-np.inf)).sum() - 1)
         return np.array(ranks)
 
+    def measure_lead(self, image: int, variant: Variant | None = None) -> float:
+        """Return by how much the logit of an image's label exceeds that of every other class."""
+        logits_K = self._classify(image, variant)
+        is_own_K = np.isin(np.arange(len(logits_K)), self.get_outputs(self.labels[image][0]))
+        own, other = (logits_K[x_K].max(initial=logits_K.min()) for x_K in (is_own_K, ~is_own_K))
+        return float(own - other)
+
     def collect_logits(self, variant: Variant | None = None) -> Tensor:
         """Return the logits (N, K). There must be at least one image."""
         return torch.from_numpy(np.stack([self._classify(i, variant) for i in range(len(self))]))

@@ -6,8 +6,10 @@ A function that doubts a fact returns the reason with the setting that decides i
 from collections.abc import Collection
 
 import numpy as np
+import torch
 
 from ..analysis.statistics.label_fit import MATCHING_ADVICE
+from ..core.facts import OWN_TRANSFORM
 from ..data.classes.labels import group_similar_names
 from ..models import Model
 from ..models.own_preprocessing import IMAGENET_DEFAULTS
@@ -24,6 +26,7 @@ from .label_agreement import (
     is_undecided,
 )
 from .preprocessing import Variant, list_sizes, list_variants
+from .significance import compute_sign_flip_p_value
 
 BASELESS_SOURCES = (IMAGENET_DEFAULTS, NO_PROCESSOR)
 """Nothing links these values to the network. Those of its architecture's release may be assumed."""
@@ -31,6 +34,7 @@ DECISIVE_KEYS = ("input_size", "mean", "std")
 """These must be known. A crop or an interpolation stands unless another one is far better."""
 MIN_LEAD = 3
 """A baseless guess must get this many more images right than each of its rivals."""
+COLOUR_SIGNIFICANCE_LEVEL = 0.01
 MAX_SURPLUS_SHARE = 0.05
 """A few labels beyond the last output are mistakes of single images, which get failed rows."""
 
@@ -133,6 +137,30 @@ def doubt_input(sample: ClassifiedSample, open_keys: Collection[str]) -> str:
     return (
         f"Only {sample.mark_correct().sum()} of {len(sample)} sampled images are correct under a "
         f"guessed preprocessing. To state that of the training, {advise_on_keys(keys)}."
+    )
+
+
+def doubt_colours(sample: ClassifiedSample) -> str:
+    """Doubt the order of the colours of an accurate model, if the labels lead by more in reverse.
+
+    Another size or contrast scales the logits, so only this change can be judged by the leads. The
+    sample must be at its first step.
+    """
+    model = sample.model
+    is_open = model.is_guessed("mean") or model.sources.get("mean") == OWN_TRANSFORM
+    swaps = [x for x in list_variants(model.preprocessing) if x.name == "BGR"]
+    if not (is_open and swaps and len(sample) >= MIN_IMAGES and is_accurate(sample)):
+        return ""
+    gains: list[float] = []
+    for image in range(len(sample)):
+        gains.append(sample.measure_lead(image, swaps[0]) - sample.measure_lead(image))
+        if (len(gains) >= MIN_IMAGES and sum(gains) <= 0) or sample.is_out_of_time:
+            return ""
+    if compute_sign_flip_p_value(torch.tensor(gains)) > COLOUR_SIGNIFICANCE_LEVEL:
+        return ""
+    return (
+        "The model recognises the labels more clearly if red and blue are exchanged. OpenCV reads "
+        f"images as BGR, and Pillow as RGB. {swaps[0].format_fix()}"
     )
 
 

@@ -1,16 +1,17 @@
 """Recognise inputs on another scale than the network's, which needs no labels."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 import torch
 from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD
 from torch import Tensor
 
-from ..core.facts import OWN_TRANSFORM
 from ..models import Model
 from ..models.weight_files.releases import has_released_imagenet_head
 from .preprocessing import Variant
 
+IMAGENET_NORMALISATION = {"mean": IMAGENET_DEFAULT_MEAN, "std": IMAGENET_DEFAULT_STD}
 MAX_FLAT_SPAN = 0.03
 """A second division by 255 leaves each channel a span of at most 0.02 under a usual std."""
 MAX_FLAT_DISTANCE = 0.2
@@ -23,22 +24,19 @@ MAX_TRAINED_GAP = 100
 """Training leaves the two largest logits of most images far closer together than this."""
 
 
-def describe_other_normalisation(model: Model) -> str:
-    """Return the problem and its fix if the caller's transform contradicts released weights."""
+def describe_other_normalisation(model: Model, used: Mapping[str, Any]) -> str:
+    """Return the problem and its fix if the caller's mean and std contradict released weights."""
     network = model.unmerged_module
-    if model.sources.get("mean") != OWN_TRANSFORM or model.preprocessing["input_size"][0] != 3:
+    is_torchvision = type(network).__module__.startswith("torchvision")
+    config = getattr(network, "pretrained_cfg", IMAGENET_NORMALISATION if is_torchvision else None)
+    if not config or len(used["mean"]) != len(config["mean"]):
         return ""
-    if model.has_imagenet_classes and (config := getattr(network, "pretrained_cfg", None)):
-        released = {"mean": list(config["mean"]), "std": list(config["std"])}
-    elif type(network).__module__.startswith("torchvision") and has_released_imagenet_head(network):
-        released = {"mean": list(IMAGENET_DEFAULT_MEAN), "std": list(IMAGENET_DEFAULT_STD)}
-    else:
-        return ""
-    if Variant("the release", model.preprocessing, released).is_similar:
+    released = {key: list(config[key]) for key in ("mean", "std")}
+    if Variant("release", used, released).is_similar or not has_released_imagenet_head(network):
         return ""
     return (
-        "Your transform does not normalise the images as in the training of these released "
-        f"weights. End it with Normalize({released['mean']}, {released['std']})."
+        "Your images are not normalised as in the training of these released weights. End your "
+        f"transform with Normalize({released['mean']}, {released['std']})."
     )
 
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ..analysis.statistics.label_fit import OVERRULING_ADVICE
-from ..core.facts import INPUT_CONFIRMED_KEY
+from ..core.facts import INPUT_CONFIRMED_KEY, OWN_TRANSFORM
 from ..core.storage import RunDir
 from ..core.system.fact_lines import print_facts
 from ..data.shards import Shards
@@ -145,6 +145,7 @@ def _measure(
     misfit = guesses.describe_impossible_labels(sample, counts_classes=is_audit or not is_untrained)
     sample.grow(IMAGES_PER_STEP, [])
     inputs, open_keys = sample.list_inputs(), guesses.list_open_keys(model, sample)
+    swapped_colours = "" if is_untrained or misfit else guesses.doubt_colours(sample)
     better = None if is_untrained or misfit else _find_alternative(settings, sample)
     if not (better or misfit) and settings.get("target") == "label":
         misfit = "" if is_untrained and len(sample) else describe_unknown_people(sample)
@@ -155,7 +156,8 @@ def _measure(
     is_explained = is_explained or guesses.is_accurate(sample)
     if not is_explained and (question := describe_wrong_scale(model, inputs)):
         return LabelCheck(question=question, stops=True)
-    if not is_untrained and (question := describe_other_normalisation(model)):
+    is_callers = model.sources.get("mean") == OWN_TRANSFORM and not model.palette
+    if is_callers and (question := describe_other_normalisation(model, model.preprocessing)):
         return LabelCheck(question=question, stops=True)
 
     result = LabelCheck(alternative=better, stops=True, is_cut_short=sample.is_out_of_time)
@@ -173,7 +175,7 @@ def _measure(
         better.is_conclusive or better.replaces_guess or (is_certain and explains_labels)
     ):
         return replace(result, question=f"{better.describe()} {better.fix}")
-    if not is_untrained and (question := guesses.doubt_input(sample, open_keys)):
+    if not is_untrained and (question := swapped_colours or guesses.doubt_input(sample, open_keys)):
         return replace(result, question=question)
     if not (is_untrained or is_audit or better) and (question := guesses.doubt_weights(sample)):
         return replace(result, question=question)

@@ -246,6 +246,20 @@ def test_accurate_model_is_checked_with_only_32_passes():
     assert sum(passes) == 32 and not result.question
 
 
+def test_exchanged_colours_are_found_although_they_cost_no_accuracy():
+    greys = np.array([[40], [100], [160], [220]])
+    trained = greys + np.array([[10, 0, -10], [-10, 0, 10]] * 2)
+    for name, colour in zip(NAMES, trained[:, ::-1], strict=True):
+        Path("photos", name).mkdir(parents=True)
+        for i in range(10):
+            draw(colour, i).save(f"photos/{name}/{i}.png")
+    data = Images(name="photos", path="photos")
+    result = check_as_guess(build_model(trained), data)
+    assert result.stops and "rgb_channels=[2,1,0]" in result.question
+    assert result.facts["accuracy"].startswith("1.000")
+    assert not check_as_guess(build_model(trained[:, ::-1].copy()), data).question
+
+
 def test_own_weights_at_chance_are_refused_although_the_classes_are_known():
     model = build_model(COLOURS[[0, 0, 0, 0]] + 60 * np.eye(4, 3), class_names=NAMES)
     model.head.bias.data[3] += 100

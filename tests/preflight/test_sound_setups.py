@@ -248,10 +248,24 @@ def test_a_transform_that_contradicts_released_weights_is_refused_without_labels
     transform = transforms.Compose([transforms.Resize((224, 224)), transforms.ToTensor(), *steps])
     with skip_without_hub():
         network = timm.create_model(ARCHITECTURE, pretrained=True)
-    with pytest.raises(UsageError, match=re.escape("Normalize([0.485, 0.456, 0.406], [0.229,")):
+    fix = re.escape("Normalize([0.485, 0.456, 0.406], [0.229,")
+    for model in (network, ARCHITECTURE):
+        with pytest.raises(UsageError, match=fix):
+            pixel_quorum.explain(model, Image.fromarray(photographs.chelsea()), transform=transform)
+    with pytest.raises(UsageError, match=fix):
         pixel_quorum.compare_methods(
             network, "loose", methods=["random_0"], transform=transform, out=tmp_path, workers=0
         )
+
+
+def test_tensors_with_the_normalisation_of_imagenet_are_refused_for_another_release():
+    pixels = transforms.ToTensor()(Image.fromarray(photographs.coffee()).resize((224, 224)))
+    image = transforms.Normalize([0.485, 0.456, 0.406], [0.229, 0.224, 0.225])(pixels)
+    with skip_without_hub():
+        network = timm.create_model("vit_tiny_patch16_224", pretrained=True)
+    with pytest.raises(UsageError, match=re.escape("Normalize([0.5, 0.5, 0.5], [0.5,")):
+        pixel_quorum.explain(network, image, method="saliency", grid=2)
+    assert pixel_quorum.explain(network, 2 * pixels - 1, method="saliency", grid=2).auc[0] > 0
 
 
 @pytest.mark.usefixtures("project")
