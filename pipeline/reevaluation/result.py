@@ -47,8 +47,9 @@ STOPPED_EARLY_NOTE = (
     "The predictions settle the verdict, so the methods were not run. stop_early=false runs them."
 )
 MAX_PRINTED_NOTES, MIN_PRINTED_ROWS, MAX_PRINTED_LINES = 2, 5, 14
-"""The table gets the lines that the notes and the summary leave, but at least its minimum."""
-N_FRAME_LINES = 2
+"""The table gets the lines that the notes and the summary leave, and at least its minimum if
+the methods have run. With the report's path, the output has one more line."""
+N_HEAD_LINES = 2
 MAX_PRINTED_IMAGES = 2
 EXIT_STATUSES = {PASS: 0, REGRESSION: REJECTED_STATUS, INCONCLUSIVE: UNDECIDED_STATUS}
 
@@ -170,8 +171,8 @@ class RegressionCheckResult:
         if n_more := len(notes[MAX_PRINTED_NOTES:]):
             notes[MAX_PRINTED_NOTES - 1] += f" The report has {format_count(n_more, 'more notes')}."
         notes, summary = notes[:MAX_PRINTED_NOTES], self.format_summary()
-        n_rows = MAX_PRINTED_LINES - N_FRAME_LINES - len(notes) - len(summary)
-        table = self._format_means(max(MIN_PRINTED_ROWS, n_rows))
+        n_rows = MAX_PRINTED_LINES - N_HEAD_LINES - len(notes) - len(summary)
+        table = self._format_means(max(1 if self.stopped_early else MIN_PRINTED_ROWS, n_rows))
         return "\n".join([*warnings, *notes, *table, *summary])
 
     def _format_means(self, n_rows: int) -> list[str]:

@@ -102,6 +102,13 @@ def test_a_sound_night_is_short_and_all_its_outputs_agree(capsys):
         assert " | ".join(cells) in markdown and "<td>".join(cells) in page
 
 
+def test_a_night_that_stops_early_is_short_and_prints_the_accuracy(capsys):
+    run_baseline("methods=[gradcam]")
+    lines = check(capsys, "broken", "tracking=disabled", "label_check=skip")
+    assert len(lines) <= 15 and "the methods were not run" in " ".join(lines)
+    assert ["accuracy", "0.850", "0.500", "regression"] in [line.split() for line in lines]
+
+
 @pytest.mark.slow
 def test_a_sound_night_after_an_audit_is_short_and_repeats_no_note(capsys, monkeypatch):
     monkeypatch.setattr(steps, "build_groups", lambda *_: [])

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass, field
 from functools import partial
-from typing import Any, TextIO
+from typing import Any, NamedTuple, Self, TextIO
 
 from ...core.storage import Storage
 from ...core.system.counts import format_count
@@ -30,7 +30,7 @@ LINE_INTERVAL_S = 30.0
 FILE_INTERVAL_S = 10.0
 BAR_FORMAT = "{desc} |{bar}| {n} %{postfix}"
 LINE_PATTERN = re.compile(
-    r"^(?P<count>[A-Z][\w ]*: \d+/\d+(?: or more)? [a-z ]+)(?=,|$)"
+    r"^(?P<count>[A-Z][\w ]*: (?P<done>\d+)/(?P<total>\d+(?: or more)?) [a-z ]+)(?=,|$)"
     r"(?:.*?, (?P<remaining>[\d to]+ (?:s|min|h) to go))?",
     re.MULTILINE,
 )
@@ -177,11 +177,24 @@ def build_progress_record(status: Status, estimator: RateEstimator, state: str) 
     return record
 
 
-def read_logged_progress(log: str, *, is_running: bool) -> str:
-    """Return the latest progress in a log, as in "Evaluation: 3/8 images, 4 min to go", or ""."""
-    matches = LINE_PATTERN.findall(log)
-    count, remaining = matches[-1] if matches else ("", "")
-    return f"{count}, {remaining}" if remaining and is_running else count
+class LoggedProgress(NamedTuple):
+    """A line of progress in a log.
+
+    Attributes:
+        count_text: Text such as "Evaluation: 3/8 images".
+        remaining: Text such as "3 to 4 min to go". It is empty until there is an estimate.
+    """
+
+    count_text: str
+    remaining: str
+    is_complete: bool
+
+    @classmethod
+    def find_latest(cls, log: str) -> Self | None:
+        """Return the last line that `Progress` has written to a log, if there is one."""
+        for count, done, total, remaining in LINE_PATTERN.findall(log)[-1:]:
+            return cls(count, remaining, is_complete=done == total)
+        return None
 
 
 def format_duration_range(low_s: float, high_s: float) -> str:

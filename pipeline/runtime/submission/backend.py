@@ -7,6 +7,7 @@ from typing import Any, ClassVar, Protocol, cast
 
 from ...core.components import compute_fingerprint
 from ...core.components.user_code.functions import FUNCTIONS_FLAG
+from ...core.system.exit_statuses import VERDICT_STATUSES
 from ..run.settings import ClusterSettings
 
 Log = Callable[[str], None]
@@ -99,6 +100,11 @@ class State:
     def is_over(self) -> bool:
         """Whether there is nothing more to wait for. This includes a scheduled job."""
         return self.phase not in ("pending", "running")
+
+    @property
+    def has_verdict(self) -> bool:
+        """Whether the job has done all its work, and its exit status reports a bad verdict."""
+        return self.phase == "failed" and self.code in VERDICT_STATUSES
 
     @property
     def exit_status(self) -> int:

@@ -11,7 +11,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
-from ...core.system.exit_statuses import VERDICT_STATUSES
 from ...core.system.retry import call_with_retries
 from ...errors import RunError, UsageError
 from .backend import Backend, Job, Log, State
@@ -167,8 +166,7 @@ def format_state(id: str, state: State) -> str:
     """Describe a submission in one line, such as `<id>: failed, exit status 1: <message>`."""
     code = "" if state.code is None else f", exit status {state.code}"
     message = f": {state.message}" if state.message else ""
-    has_verdict = state.phase == "failed" and state.code in VERDICT_STATUSES
-    return f"{id}: {'finished with a verdict' if has_verdict else state.phase}{code}{message}"
+    return f"{id}: {'finished with a verdict' if state.has_verdict else state.phase}{code}{message}"
 
 
 def _should_resubmit(job: Job, state: State, *, again: bool) -> bool:

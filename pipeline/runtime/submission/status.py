@@ -13,7 +13,7 @@ from typing import Any
 from ...core.system.counts import format_count
 from ...core.system.credentials import redact_secrets
 from ...errors import RunError
-from ..run.progress import read_logged_progress
+from ..run.progress import LoggedProgress
 from .backend import Backend, State
 from .lifecycle import format_state
 
@@ -29,12 +29,22 @@ def describe_origin(settings: Mapping[str, Any]) -> dict[str, str]:
 def iter_status_lines(backend: Backend, id: str, state: State) -> Iterator[str]:
     """Yield the state of a submission, and then the progress of each part that has logged any."""
     yield format_state(id, state)
-    if backend.recurring or state.phase in ("pending", "succeeded"):
+    if backend.recurring or state.phase == "pending":
         return
     with suppress(RunError):  # The log of a pod may be gone.
         for prefix, log in backend.read_logs(id).items():
-            if progress := read_logged_progress(log, is_running=not state.is_over):
-                yield f"  {prefix}{progress}"
+            if text := _format_progress(LoggedProgress.find_latest(log), state):
+                yield f"  {prefix}{text}"
+
+
+def _format_progress(progress: LoggedProgress | None, state: State) -> str:
+    if progress is None:
+        return ""
+    if not (state.is_over or progress.is_complete):
+        return f"{progress.count_text}, {progress.remaining or 'no estimate of the time yet'}"
+    # The end of a command's step is not logged, so its last line may be outdated.
+    is_outdated = (state.phase == "succeeded" or state.has_verdict) and not progress.is_complete
+    return "" if is_outdated else progress.count_text
 
 
 def iter_list_lines(backend: Backend) -> Iterator[str]:

@@ -6,14 +6,15 @@ import json
 import os
 import time
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import yaml
 
-from pixel_quorum.runtime.run.progress import Progress, read_logged_progress
+from pixel_quorum.runtime.run.progress import Progress
 from pixel_quorum.runtime.run.rate import RateEstimator
 from pixel_quorum.runtime.run.status import Status
-from pixel_quorum.runtime.submission import kubectl, lifecycle, status
+from pixel_quorum.runtime.submission import State, kubectl, lifecycle, status
 from pixel_quorum.runtime.submission.job_folder import SubmissionFolder
 from tests.support.commands import run_job_inline
 from tests.support.submissions import JOB, ScriptJob, build_preset_backend
@@ -32,8 +33,20 @@ def log(monkeypatch) -> str:
     return f"run: 0 of 240 rows are there\n{stream.getvalue()}warning: 3/4 images are odd\n"
 
 
-def test_a_log_without_progress_gives_none():
-    assert read_logged_progress("Starting the workers ...\n", is_running=True) == ""
+@pytest.mark.parametrize(
+    ("line", "state", "shown"),
+    [
+        ("Starting the workers ...", State(phase="running"), ""),
+        ("Masks: 0/9 images, starting", State(phase="running"), "Masks: 0/9 images, no estimate"),
+        ("Masks: 9/9 images, 100 %", State(phase="succeeded", code=0), "Masks: 9/9 images"),
+        ("Predictions: 0/9 images, starting", State(phase="failed", code=3), ""),
+        ("Predictions: 4/9 images, 44 %", State(phase="failed", code=1), "Predictions: 4/9 images"),
+    ],
+)
+def test_the_status_shows_no_progress_that_is_unknown_or_outdated(line, state, shown):
+    backend = SimpleNamespace(recurring=False, read_logs=lambda _: {"": f"{line}\n"})
+    _, *lines = status.iter_status_lines(backend, "x", state)
+    assert "".join(lines).strip().removesuffix(" of the time yet") == shown
 
 
 def test_the_status_gives_the_finished_images_and_the_remaining_time(tmp_path, log, capsys):
