@@ -106,7 +106,10 @@ def test_a_night_that_stops_early_is_short_and_prints_the_accuracy(capsys):
     run_baseline("methods=[gradcam]")
     lines = check(capsys, "broken", "tracking=disabled", "label_check=skip")
     assert len(lines) <= 15 and "the methods were not run" in " ".join(lines)
-    assert ["accuracy", "0.850", "0.500", "regression"] in [line.split() for line in lines]
+    rows = [re.split(" {2,}", line) for line in lines]
+    # Ten new mistakes against three corrected ones may be chance, but the lost class is not.
+    assert ["accuracy", "0.850", "0.500", "inconclusive"] in rows
+    assert ["class_accuracy: cat (0)", "1.000", "0.000", "regression"] in rows
 
 
 @pytest.mark.slow
