@@ -138,6 +138,14 @@ def test_pair_interactions_are_scaled_by_the_largest(build_tiles):
     assert decode_numbers(tile["pairs"]["halves"], "u1").tolist() == [128, 0, 255, 191, 128, 128]
 
 
+def test_deletion_pairs_have_the_sign_and_unit_of_the_steps(build_tiles):
+    row = make_curve_row("a", "f", "search", objective="deletion", pairs=[0, -2, 2, 0, 0, 0])
+    pairwise = {"_target_": "pixel_quorum.attribution.methods.pairwise.Pairwise"}
+    (tile,) = build_tiles(row, method_config=pairwise)
+    assert tile["pairs"]["largest"] == 6.0
+    assert decode_numbers(tile["pairs"]["halves"], "u1").tolist()[1:3] == [255, 0]
+
+
 def test_best_prefix_is_the_first_nonempty_maximum():
     row = {"probability": [0.9, 0.2, 0.8, 0.8, 0.1], "top1": [True, True, False, False, False]}
     assert find_best_prefix(row) == 2 and find_best_prefix(row, top1=True) == 1

@@ -31,7 +31,8 @@ class StepBlock(NamedTuple):
 
     Attributes:
         row_n: The positions of the rows in their table.
-        gains: The stored gains (n, S), or None if the rows have no own values.
+        gains: The stored gains (n, S), or None if the rows have no interactions. The own values are
+            NaN in the rows of early releases, which lack them.
         curve_gain_nS: The gains along the rows' curves, or None if these have other points.
     """
 
@@ -51,18 +52,21 @@ def iter_step_blocks(rows: pa.Table) -> Iterator[StepBlock]:
         if n_steps is None:
             continue
         row_n = np.flatnonzero(shape_R == index)
-        order_nS = read_lists(rows["order"], row_n).astype(np.int64)
+        order_nS = _read_lists(rows["order"], row_n).astype(np.int64)
         gains = curve_gain_nS = None
-        if None not in (n_own, n_stored):
-            stored = (read_lists(rows[name], row_n) for name in ("own_value", "interaction"))
-            gains = split_step_gains(order_nS, objective, *stored)
+        if n_stored is not None:
+            own_nN = np.full((len(row_n), n_players), np.nan)
+            if n_own is not None:
+                own_nN = _read_lists(rows["own_value"], row_n)
+            stored_nS = _read_lists(rows["interaction"], row_n)
+            gains = split_step_gains(order_nS, objective, own_nN, stored_nS)
         if n_points == _count_points(n_steps, n_players):
             sign = 1 if objective == "insertion" else -1
-            curve_gain_nS = sign * np.diff(read_lists(rows["log_odds"], row_n))[:, :n_steps]
+            curve_gain_nS = sign * np.diff(_read_lists(rows["log_odds"], row_n))[:, :n_steps]
         yield StepBlock(row_n, n_players, order_nS, gains, curve_gain_nS)
 
 
-def read_lists(column: pa.ChunkedArray, row_n: np.ndarray) -> np.ndarray:
+def _read_lists(column: pa.ChunkedArray, row_n: np.ndarray) -> np.ndarray:
     """Return some equally long lists of a column as a float64 array, with one row for each."""
     return flatten_lists(column.take(row_n))[1].reshape(len(row_n), -1)
 

@@ -21,7 +21,7 @@ from .selection import RowSelection
 
 logger = logging.getLogger(__name__)
 
-BOX_COLUMNS = ("fingerprint", "shard", "key", "n_players", "regions")
+BOX_COLUMNS: list[str] = ["fingerprint", "shard", "key", "n_players", "regions"]
 UNKNOWN = -1
 """It replaces all numbers of an image that cannot be read."""
 Size = tuple[int, int]

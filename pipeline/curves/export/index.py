@@ -68,7 +68,7 @@ class IndexEntry(NamedTuple):
 FILE_COLUMNS = ("path", "place", "size")
 DRAWN_COLUMNS = ("n_patches", "area", "probability", "confidence", "blank_probability")
 """The columns that a `Drawing` gives. All others but the `FILE_COLUMNS` come from the row."""
-_TYPES = dict.fromkeys(DRAWN_COLUMNS, pa.float64()) | dict.fromkeys(
+_TYPES: dict[str, pa.DataType] = dict.fromkeys(DRAWN_COLUMNS, pa.float64()) | dict.fromkeys(
     ("target", "prediction", "place", "size", "label", "n_patches"), pa.int64()
 )
 MASK_SCHEMA = pa.schema((name, _TYPES.get(name, pa.string())) for name in IndexEntry._fields)

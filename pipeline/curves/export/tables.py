@@ -134,10 +134,14 @@ def _build_steps(rows: pa.Table, selection: RowSelection, boxes: RowBoxes) -> di
     has_own_masking_R = np.asarray(pc.equal(rows["masking"], rows["curve_masking"]), bool)
     for row_n, _, order_nS, gains, curve_gain_nS in iter_step_blocks(rows):
         index_nS = start_R[row_n, None] + np.arange(order_nS.shape[1])
-        if gains is not None:
-            gain_X[index_nS], own_X[index_nS], interaction_X[index_nS] = gains.gain, *gains
-        elif curve_gain_nS is not None:
+        if curve_gain_nS is not None:
             gain_X[index_nS] = np.where(has_own_masking_R[row_n, None], curve_gain_nS, np.nan)
+        if gains is not None:
+            own_X[index_nS], interaction_X[index_nS] = gains
+    # The curve has the gains of a heatmap's order, and gives the own values of early releases.
+    has_own_X = ~np.isnan(own_X)
+    gain_X = np.where(has_own_X, own_X + interaction_X, gain_X)
+    own_X = np.where(has_own_X, own_X, gain_X - interaction_X)
     n_points_R = _count_items(rows["probability"])
     point_X = (n_points_R.cumsum() - n_points_R)[row_X] + step_X
     points = pa.array(point_X, mask=n_points_R[row_X] == 0)

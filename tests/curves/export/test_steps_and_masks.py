@@ -24,6 +24,7 @@ from torchvision import transforms
 from pixel_quorum import compare_methods, load_comparison
 from pixel_quorum.core.system.csv_text import parse_csv
 from pixel_quorum.curves.export import export, maps
+from pixel_quorum.data.encoding import encode_npy
 from pixel_quorum.errors import UsageError
 from tests.docs.test_docs import DOCS, read_code_blocks
 from tests.support import pets
@@ -31,7 +32,7 @@ from tests.support.commands import run_job_inline
 from tests.support.files import write_tar
 from tests.support.oracle.networks import build_network
 from tests.support.releases import unpack_release
-from tests.support.synthetic import make_curve_row, make_provenance, write_parts
+from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread", "without_report")]
 SIDE, GRID, N_PATCHES = 24, 3, 9
@@ -375,6 +376,36 @@ def test_a_short_order_ends_with_all_other_patches_and_steps_need_no_images(tmp_
     assert steps["box_left"].null_count == 5 and "null for 2 images" in caplog.text
     with pytest.raises(UsageError, match="Add banzhaf_pairs or pairwise"):
         export(run.out, "pairs")
+
+
+def test_rows_without_own_values_keep_their_interactions(tmp_path):
+    stored = {"objective": "deletion", "interaction": [0, -1, 0.25, 2], "log_odds": [9, 8, 4, 3, 3]}
+    run = write_parts(tmp_path, ([make_curve_row("a", "m", **stored)], make_provenance("m")))
+    steps = pq.read_table(export(run.out, "steps").to).select(["gain", "own_value", "interaction"])
+    assert [*steps.to_pydict().values()] == [[1, 4, 1, 0], [1, 1, 1.5, 2], [0, 3, -0.5, -2]]
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"input_size": [1, 8, 8], "mean": [0.4], "std": [0.3]},
+        {"input_size": [5, 8, 8], "mean": [0.4] * 5, "std": [0.3] * 5},
+        {"rgb_channels": [2, 1, 0], "mean": [0.2, 0.4, 0.6]},
+        {"interpolation": "bilinear_no_antialias"},
+    ],
+)
+def test_other_inputs_keep_their_colours_and_their_place(tmp_path, changes):
+    colour_C = {1: [0.8], 5: [0, 0.2, 0.4, 0.6, 1]}.get(len(changes.get("std", ())), [1, 0.2, 0])
+    array = encode_npy(np.full((32, 64, len(colour_C)), colour_C, np.float32))
+    shard = str(write_tar(tmp_path / "s.tar", {"a.npy": array}))
+    dataset = {"_target_": "pixel_quorum.data.shards.Shards", "name": "toy", "shards": shard}
+    provenance = make_provenance("m", dataset=dataset) | {"preprocessing": PREPROCESSING | changes}
+    run = write_parts(tmp_path / "run", ([make_curve_row("a", "m", order=[1])], provenance))
+    (mask,), (masked,) = (maps(run.out, what, top=1) for what in ("mask", "masked"))
+    assert Image.fromarray(mask.values).getbbox() == (32, 0, 48, 16)
+    expected_HWC = np.full((8, 16, len(colour_C)), changes.get("mean", [0.5])[::-1])
+    expected_HWC[:4, 8:12] = colour_C
+    np.testing.assert_allclose(masked.values, expected_HWC, atol=1e-5)
 
 
 @pytest.mark.parametrize(
