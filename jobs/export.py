@@ -18,6 +18,7 @@ from omegaconf import MISSING
 
 from pixel_quorum.core.components.limits import ROW_CHOICES, at_least, one_of, setting
 from pixel_quorum.core.components.options import read_options
+from pixel_quorum.core.system.counts import format_count
 from pixel_quorum.curves.export_options import FORMATS, SIZES, TABLE_KINDS, ExportOptions
 from pixel_quorum.errors import RunError
 from pixel_quorum.runtime.config import entry_point
@@ -72,8 +73,8 @@ def main(settings: dict[str, Any]) -> None:
         print(f"{result.failed:,} {left_out} were left out, because their rows have failed.")
     if result.undecided:
         print(
-            f"{result.undecided:,} {noun} were left out, because their curves never flip or are "
-            "not stored whole. A size such as top=4 includes them."
+            f"The export leaves out {format_count(result.undecided, noun)} whose curve never flips "
+            "or is not stored whole. A size such as top=4 includes all images."
         )
     new = "" if is_table else f" {result.written:,} of them new,"
     print(f"{result.maps:,} {noun},{new} {result.size / 1e6:,.1f} MB: {result.to}")

@@ -120,7 +120,7 @@ def maps(
         UsageError: If an argument is invalid, or the run lacks the requested rows. The iterator
             also raises it if the run's dataset is needed and cannot be opened.
     """
-    options = ExportOptions.resolve(what, None, size, top)
+    options = ExportOptions.resolve(what, "npy" if what in MASK_KINDS else None, size, top)
     if what in TABLE_KINDS:
         raise UsageError(f"what={what}: This is a table. Use `load_comparison(out).{what}`.")
     selection = _select_unchanged_rows(open_rows(out, CURVES, rows), options, only, plugins)

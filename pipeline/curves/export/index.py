@@ -68,9 +68,11 @@ class IndexEntry(NamedTuple):
 FILE_COLUMNS = ("path", "place", "size")
 DRAWN_COLUMNS = ("n_patches", "area", "probability", "confidence", "blank_probability")
 """The columns that a `Drawing` gives. All others but the `FILE_COLUMNS` come from the row."""
-_TYPES: dict[str, pa.DataType] = dict.fromkeys(DRAWN_COLUMNS, pa.float64()) | dict.fromkeys(
-    ("target", "prediction", "place", "size", "label", "n_patches"), pa.int64()
-)
+_INTEGER_COLUMNS = ("target", "prediction", "place", "size", "label", "n_patches")
+_TYPES: dict[str, pa.DataType] = {
+    name: pa.int64() if name in _INTEGER_COLUMNS else pa.float64()
+    for name in (*_INTEGER_COLUMNS, *DRAWN_COLUMNS)
+}
 MASK_SCHEMA = pa.schema((name, _TYPES.get(name, pa.string())) for name in IndexEntry._fields)
 MAP_SCHEMA = pa.schema(x for x in MASK_SCHEMA if x.name not in IndexEntry._field_defaults)
 
