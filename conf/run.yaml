@@ -6,7 +6,7 @@ defaults:
   - answer: null  # For a model that is not a classifier: box | mask | words | similarity | score
   - players: patch7
   - masking: zero
-  - methods: [moxi_fast, gradcam, random_0]
+  - methods: [moxi_robust, moxi_fast, gradcam, random_0]
   - until: never
   - cluster: local
   - tracking: offline

@@ -4,7 +4,7 @@
 
   <data>     A folder, a pattern, a list of files or WebDataset tars. dataset.limit=100 takes fewer.
   model=     A name from timm, torchvision or the Hugging Face hub, or a checkpoint.
-  methods=   A list of names, or of your functions. The default is [moxi_fast,gradcam,random_0].
+  methods=   Names, or your functions. The default is [moxi_robust,moxi_fast,gradcam,random_0].
   metrics=   A list of names, or of your functions. The default is [regions,imputed]: insertion and
              deletion under the masking of the search, and with interpolated pixels.
   cluster=   local starts Ray on this machine, and ray joins the cluster at cluster.address.

@@ -10,7 +10,6 @@ settings. A later command computes only what is missing. It does not retry a sto
 import argparse
 import json
 import sys
-import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -53,6 +52,8 @@ Row = dict[str, Any]
 """The result of `OrderMeasurement.measure`, or the `error` of a method that has failed."""
 Results = dict[str, dict[str, Row]]
 """The successful rows, by the name of the method and then by the content hash of the image."""
+N_CURVE_INTERVALS = 10
+GPU_IMAGES_IN_FLIGHT = 100
 
 
 class TargetImage(NamedTuple):
@@ -78,14 +79,11 @@ class OrderMeasurement:
     Attributes:
         steps: The numbers of picked players at which a curve is evaluated between its two ends.
             None evaluates every step.
-        search_masking: The masking under which the method runs, in a game that shares no cache
-            with other methods. None uses the bench's masking and the shared cache.
         other_maskings: Further maskings under which the orders are scored.
     """
 
     method: Method
     steps: tuple[int, ...] | None = None
-    search_masking: Masking | None = None
     other_maskings: tuple[Masking, ...] = ()
 
     def measure(self, game: Game) -> GameCoroutine:
@@ -94,14 +92,9 @@ class OrderMeasurement:
         Returns:
             A row. `orders`, `forwards`, `auc` and each item of `other_aucs` have a value for every
             objective of the method. `total_forwards` counts passes that serve both objectives
-            once. `cpu_seconds` is the time of the method, which a shared cache shortens.
+            once.
         """
-        start = time.process_time()
-        if self.search_masking is None:
-            explanation = yield from self.method.explain(game)
-        else:
-            explanation = yield VariantGameQuery(self.method.explain, masking=self.search_masking)
-        cpu_seconds = time.process_time() - start
+        explanation = yield from self.method.explain(game)
         orders: dict[Objective, list[int]] = {
             objective: result.order for objective, result in explanation.items()
         }
@@ -111,7 +104,6 @@ class OrderMeasurement:
             "orders": orders,
             "forwards": forwards,
             "total_forwards": combine_costs(forwards.values()),
-            "cpu_seconds": cpu_seconds,
         }
         score = partial(self._score_orders, orders)
         row["auc"] = yield from score(game)
@@ -192,17 +184,16 @@ class Bench:
         options: argparse.Namespace,
         images: Iterable[TargetImage] | None = None,
     ) -> Results:
-        """Compute the missing rows, one image after the other, with the progress on stderr.
+        """Compute the missing rows, with the progress on stderr.
 
         By default, the images are those of `options.data` that the model classifies correctly. The
         result lacks an image for a method that has failed on it.
         """
         file = RowFile(options.out / "rows.jsonl")
-        engine = Engine(self.model)
-        results: Results = {name: {} for name in measurements}
         if images is None:
             images = draw_correct_images(self.model, options.data)
-        for number, image in enumerate(islice(images, options.images), start=1):
+        planned, tasks = [], []
+        for image in islice(images, options.images):
             fingerprints = {
                 name: self._compute_fingerprint(image, measurement)
                 for name, measurement in measurements.items()
@@ -212,11 +203,15 @@ class Bench:
                 for name, fingerprint in fingerprints.items()
                 if fingerprint not in file.rows
             }
+            planned.append((image, fingerprints))
             if missing and not options.no_run:
-                start = time.process_time()
-                list(engine.run([self._measure_image(image, missing, file)], in_flight=1))
-                seconds = time.process_time() - start
-                print(f"Image {number} of {options.images}: {seconds:.0f} CPU s", file=sys.stderr)
+                tasks.append(self._measure_image(image, missing, file))
+        in_flight = GPU_IMAGES_IN_FLIGHT if self.model.uses_gpu_batching else 1
+        for number, _ in enumerate(Engine(self.model).run(tasks, in_flight=in_flight), start=1):
+            print(f"Image {number} of {len(tasks)} is done.", file=sys.stderr)
+
+        results: Results = {name: {} for name in measurements}
+        for image, fingerprints in planned:
             for name, fingerprint in fingerprints.items():
                 row = file.rows.get(fingerprint, {})
                 if "error" in row:
@@ -300,12 +295,12 @@ def read_model_component(name: str) -> Any:
     return build_model_component(name)
 
 
-def load_bench(options: argparse.Namespace, players: Players) -> Bench:
+def load_bench(options: argparse.Namespace, players: Players, device: str = "cpu") -> Bench:
     """Load the model as a worker does, and choose its masking.
 
     Without `--masking`, a Vision Transformer gets `token_drop`, and any other model `zero`.
     """
-    model = read_model_component(options.model).load().with_packed_weights()
+    model = read_model_component(options.model).load(device).with_packed_weights()
     name = options.masking or ("zero" if model.transformer is None else "token_drop")
     return Bench(model=model, players=players, masking=resolve_component("masking", name))
 
@@ -320,7 +315,7 @@ def draw_correct_images(model: Model, shards: str) -> Iterator[TargetImage]:
     for ref in shuffle_samples(data.index()):
         sample, image_CHW = read_image(model, data, ref)
         with torch.inference_mode():
-            prediction = int(model.logits(image_CHW[None]).argmax())
+            prediction = int(model.logits(image_CHW[None].to(model.device)).argmax())
         if sample.label in (None, prediction):
             has_yielded = True
             yield TargetImage(ref.key, sample.content, image_CHW, prediction, sample)
@@ -329,6 +324,15 @@ def draw_correct_images(model: Model, shards: str) -> Iterator[TargetImage]:
             f"--data {shards}: The model classifies none of these images correctly. Check that "
             "the labels are the class indices of the model."
         )
+
+
+def choose_curve_steps(n_players: int) -> tuple[int, ...]:
+    """Choose the inner points of a curve, most of them at its start, where it changes fastest.
+
+    The points are numbers of players, which grow like squares.
+    """
+    fractions = (np.arange(1, N_CURVE_INTERVALS) / N_CURVE_INTERVALS) ** 2
+    return tuple(sorted({max(1, round(fraction * n_players)) for fraction in fractions.tolist()}))
 
 
 def pair_rows(results: Results, name: str, reference: str) -> list[tuple[Row, Row]]:

@@ -1,41 +1,39 @@
 """Compare `moxi_robust` with its rivals under maskings that none of them has used.
 
+    pip install shap-bpt
     python -m benchmarks.unseen_maskings --data /data/imagenet-val --model resnet18
-    python -m benchmarks.unseen_maskings --data /data/imagenette --boxes boxes.csv --images 20
+    python -m benchmarks.unseen_maskings --data /data/imagenet-val --methods gradcam --images 20
 
-The first command scores the orders under `zero`, under ROAD's imputation and under another image.
-The second command uses no curve: it counts how many of an order's first patches lie on the object.
-Its data is a folder of images. Each command prints a Markdown table, and computes only the rows
-that are missing.
+The methods run under `zero` on correctly classified images. Their orders are scored there, under
+ROAD's imputation, and under a donor, which is an image of another class. Each curve is evaluated
+at 11 of its points, unless you add `--all-steps`. The command prints a Markdown table, and computes
+only the rows that are missing. It uses a GPU if there is one, always in fp32.
 
-The manual's table has 49 patches, and 11 points of each curve. To save time, ResNet-18 reads 168
-pixels and ViT-T/16 reads 160. `moxi_robust` takes 616 and 657 forward passes. Rivals that sample
-get 640, which is a third of the default of `banzhaf_pairs`. The searches and `banzhaf_pairs` have
-two orders, and the other rivals have one. Under `zero`, `moxi_robust` is behind `moxi_fast` by
-0.007 [-0.027, 0.025] and 0.019 [0.009, 0.030].
+LIME and ShapBPT get the 300 forward passes that `moxi_robust` may take for 49 patches. That number
+includes the search's curves and own values, whereas the curves of these rivals are free.
+
+`--methods` takes presets, `shap_bpt`, and the import paths of classes. This adds the search of
+release 0.6.0:
+
+    git show 3525cdf3:pipeline/attribution/methods/robust.py > pipeline/attribution/methods/old.py
+    python -m benchmarks.unseen_maskings --methods pixel_quorum.attribution.methods.old.Robust
 """
 
-import csv
-import hashlib
-import math
-import random
-from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import islice
-from pathlib import Path
+from pkgutil import resolve_name
 from typing import ClassVar
 
 import numpy as np
 import torch
-from PIL import Image
+from torch import Tensor
 
-from benchmarks.attribution.comparison import choose_curve_steps, list_qualities
 from benchmarks.attribution.orders import (
-    Bench,
     OrderMeasurement,
     Results,
-    TargetImage,
+    Row,
     build_parser,
+    choose_curve_steps,
     draw_correct_images,
     format_mean,
     load_bench,
@@ -43,66 +41,72 @@ from benchmarks.attribution.orders import (
 )
 from pixel_quorum.analysis.report.tables import Table
 from pixel_quorum.api.presets import resolve_component
-from pixel_quorum.attribution.methods.base import MethodCoroutine
-from pixel_quorum.attribution.methods.robust import Robust, build_neighbour_means
-from pixel_quorum.attribution.methods.sampling import build_explanation
-from pixel_quorum.inference.game import OBJECTIVES, Game, count_coalitions
-from pixel_quorum.inference.masking.blur import Blur
+from pixel_quorum.attribution.methods import Method
+from pixel_quorum.attribution.methods.heatmaps import HeatMap
+from pixel_quorum.core.system.devices import choose_device
+from pixel_quorum.core.system.torch_state import set_float32_precision
 from pixel_quorum.inference.masking.donors import Donors
 from pixel_quorum.inference.masking.linear_imputation import LinearImputation
-from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.inference.players.patch_grid import PatchGrid
-from pixel_quorum.inference.players.view import Donor
+from pixel_quorum.inference.players.view import Donor, View
 from pixel_quorum.models import Model
 
 REFERENCE = "moxi_robust"
-UNSEEN_MASKINGS = {"imputation": LinearImputation(), "another image": Donors(count=1)}
+UNSEEN_MASKINGS = {"imputation": LinearImputation(), "donor": Donors(count=1)}
 N_DONORS = 32
-N_SAMPLES = 640
-"""The forward passes of a method that samples, about those of the reference with 49 patches."""
-CNN_METHODS = ("gradcam", "lrp")
-TRANSFORMER_METHODS = ("libra_fullgrad_plus", "chefer", "tokentm")
-N_FIRST_PATCHES = 5
-MAX_OBJECT_SHARE = 0.5
-"""Images whose boxes cover more than this are skipped, because any order would hit the object."""
+N_FORWARDS = 300
+COMMON_METHODS = ("moxi_fast", "lime", "shap_bpt", "gradcam")
+CNN_METHODS = ("gradcam_pp", "layercam", "fullgrad", "lrp")
+TRANSFORMER_METHODS = ("libra_fullgrad_plus", "chefer", "tokentm", "legrad")
 
 
 @dataclass(frozen=True, kw_only=True)
-class RegressionAlone(Robust):
-    """Ranks the players by the smoothed regression of `moxi_robust`, without its searches."""
+class ShapBpt(HeatMap):
+    """ShapBPT's (AAAI 2026) Owen values of the probability under `zero`, by the authors' code."""
 
-    component_id: ClassVar[str] = "benchmarks.unseen_maskings.RegressionAlone"
+    component_id: ClassVar[str] = "benchmarks.unseen_maskings.ShapBpt"
 
-    has_separate_orders = False
+    forwards: int
+    batch_size: int = 16  # The default of 64 would choose the regions to split only a few times.
 
-    def explain(self, game: Game) -> MethodCoroutine:
-        """Return one order for both objectives."""
-        prior_N, n_forwards = yield from count_coalitions(self._fit_prior(game))
-        scores_N = prior_N + self.smoothing * build_neighbour_means(game) @ prior_N
-        return build_explanation(torch.from_numpy(scores_N), n_forwards)
+    def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
+        """Return the value of each pixel (B, H, W)."""
+        images = zip(images_BCHW, targets, strict=True)
+        return torch.stack([self._explain_image(model, *image) for image in images])
 
+    @torch.no_grad()
+    def _explain_image(self, model: Model, image_CHW: Tensor, target: int) -> Tensor:
+        from shap_bpt import Explainer
 
-def build_measurements(bench: Bench, n_players: int) -> dict[str, OrderMeasurement]:
-    """Return the methods to compare. The searches share no cache, so their times are their own."""
-    robust, fast = (resolve_component("methods", name) for name in (REFERENCE, "moxi_fast"))
-    regression = RegressionAlone(samples=math.ceil(N_SAMPLES / (2 * n_players)))
-    measurements = {
-        REFERENCE: OrderMeasurement(method=robust, search_masking=Zero()),
-        "regression": OrderMeasurement(method=regression),
-        "moxi_fast, zero": OrderMeasurement(method=fast, search_masking=Zero()),
-        "moxi_fast, blur": OrderMeasurement(method=fast, search_masking=Blur()),
-    }
-    for name in ("banzhaf_pairs", "lime", "rise_players"):
-        method = replace(resolve_component("methods", name), forwards=N_SAMPLES)
-        measurements[name] = OrderMeasurement(method=method)
-    one_pass_methods = CNN_METHODS if bench.model.transformer is None else TRANSFORMER_METHODS
-    for name in one_pass_methods:
-        measurements[name] = OrderMeasurement(method=resolve_component("methods", name))
-    return measurements
+        def predict(visible_BHW: np.ndarray) -> np.ndarray:
+            masked_BCHW = image_CHW * torch.from_numpy(visible_BHW).to(model.device)[:, None]
+            return model.probabilities(model.logits(masked_BCHW))[:, [target]].cpu().numpy()
+
+        pixels_HWC = View(image_CHW.cpu(), model.preprocessing).pixels_HWC
+        explainer = Explainer(predict, pixels_HWC, num_explained_classes=1)
+        (heat_HW,) = explainer.explain_instance(self.forwards, batch_size=self.batch_size)
+        return torch.from_numpy(heat_HW).float().to(model.device)
 
 
-def build_quality_table(results: Results, title: str) -> Table:
-    """Tabulate each method's quality by masking, and the reference's paired lead over it."""
+def build_method(name: str) -> Method:
+    """Build the method that `--methods` names. LIME and ShapBPT get `N_FORWARDS`."""
+    if name == "shap_bpt":
+        return ShapBpt(forwards=N_FORWARDS)
+    method = resolve_name(name)() if "." in name else resolve_component("methods", name)
+    return replace(method, forwards=N_FORWARDS) if name == "lime" else method
+
+
+def list_qualities(row: Row) -> list[float]:
+    """Return a row's quality under the bench's masking, and then under each other masking.
+
+    The quality is the mean of the insertion AUC and of 1 minus the deletion AUC.
+    """
+    all_aucs = (row["auc"], *row["other_aucs"])
+    return [(aucs["insertion"] + 1 - aucs["deletion"]) / 2 for aucs in all_aucs]
+
+
+def build_table(results: Results, title: str) -> Table:
+    """Tabulate each method's quality, and the reference's lead on the images that both have."""
     lines = []
     for name in results:
         pairs = pair_rows(results, name, REFERENCE)
@@ -120,103 +124,31 @@ def build_quality_table(results: Results, title: str) -> Table:
                 *("" if name == REFERENCE else format_mean(n.tolist(), signed=True) for n in leads),
             ]
         )
-    heads = ["method", "n", "forward passes", "zero", *UNSEEN_MASKINGS]
-    heads += [f"lead of {REFERENCE}, zero", "lead, mean of the unseen"]
-    if "moxi_fast, zero" in results and (pairs := pair_rows(results, "moxi_fast, zero", REFERENCE)):
-        fast_seconds, seconds = np.mean([[row["cpu_seconds"] for row in pair] for pair in pairs], 0)
-        title += f". {REFERENCE} takes {seconds / fast_seconds:.2f} times moxi_fast's CPU time."
+    heads = ["method", "n", "forward passes", "own masking", *UNSEEN_MASKINGS]
+    heads += [f"lead of {REFERENCE}, own masking", "lead, mean of the unseen"]
     return Table(heads, lines, title)
-
-
-def read_object_masks(boxes: Path, folder: Path, model: Model) -> dict[Path, np.ndarray]:
-    """Mark the boxes of a CSV file in each image, after it is squashed to the model's input."""
-    masks: dict[Path, np.ndarray] = {}
-    with boxes.open(encoding="utf-8") as file:
-        for row in csv.DictReader(file):
-            with Image.open(folder / row["path"]) as image:
-                scale_4 = np.tile(np.divide(model.input_hw[::-1], image.size), 2)
-            box_4 = [float(row[name]) for name in ("left", "top", "right", "bottom")]
-            left, top, right, bottom = (scale_4 * box_4).round().astype(int)
-            mask_HW = masks.setdefault(Path(row["path"]), np.zeros(model.input_hw, dtype=bool))
-            mask_HW[top:bottom, left:right] = True
-    return masks
-
-
-def draw_boxed_images(
-    model: Model, folder: Path, masks: Mapping[Path, np.ndarray]
-) -> Iterator[TargetImage]:
-    """Yield the uncropped images with small objects in a fixed random order, named by path."""
-    mean_C11, std_C11 = (
-        torch.tensor(model.preprocessing[name]).view(-1, 1, 1) for name in ("mean", "std")
-    )
-    for path in random.Random(0).sample(sorted(masks), len(masks)):
-        if masks[path].mean() > MAX_OBJECT_SHARE:
-            continue
-        pixels_HWC = np.array(Image.open(folder / path).convert("RGB").resize(model.input_hw[::-1]))
-        image_CHW = (torch.from_numpy(pixels_HWC).permute(2, 0, 1) / 255 - mean_C11) / std_C11
-        with torch.inference_mode():
-            prediction = int(model.logits(image_CHW[None]).argmax())
-        content = hashlib.sha256(pixels_HWC.tobytes()).hexdigest()
-        yield TargetImage(str(path), content, image_CHW, prediction)
-
-
-def build_box_table(results: Results, inside: Mapping[str, np.ndarray], title: str) -> Table:
-    """Tabulate the share of the first patches' pixels that lie in a box, for each objective.
-
-    `inside` holds that share for each patch (N,), by the content hash of the image.
-    """
-    lines = []
-    for name, rows in results.items():
-        shares_by_objective = (
-            [
-                inside[image][row["orders"][goal][:N_FIRST_PATCHES]].mean()
-                for image, row in rows.items()
-            ]
-            for goal in OBJECTIVES
-        )
-        lines.append([name, str(len(rows)), *map(format_mean, shares_by_objective)])
-    chance = format_mean([inside[image].mean() for image in results[REFERENCE]])
-    lines.append(["random patches", str(len(results[REFERENCE])), chance, chance])
-    return Table(["method", "n", *OBJECTIVES], lines, title)
 
 
 def main() -> None:
     """Run the missing methods, and print the table."""
-    parser = build_parser(__doc__, images=50, masking="zero")
-    parser.add_argument(
-        "--boxes", type=Path, help="A CSV file with the columns path, left, top, right and bottom."
-    )
+    parser = build_parser(__doc__, images=100, masking="zero")
+    parser.add_argument("--all-steps", action="store_true", help="Evaluate whole curves.")
     options = parser.parse_args()
-    grid = options.grid
-    bench = load_bench(options, PatchGrid(grid=grid))
-    measurements = build_measurements(bench, grid**2)
-    if options.methods:
-        if unknown := set(options.methods) - set(measurements):
-            parser.error(f"--methods {min(unknown)}: Choose from {list(measurements)}.")
-        measurements = {name: measurements[name] for name in (REFERENCE, *options.methods)}
-    title = f"{options.model}, {grid**2} patches"
-    if options.boxes:
-        masks = read_object_masks(options.boxes, Path(options.data), bench.model)
-        drawn = draw_boxed_images(bench.model, Path(options.data), masks)
-        images = list(islice(drawn, options.images))
-        settings = {"steps": (N_FIRST_PATCHES,)}
-        measurements = {name: replace(item, **settings) for name, item in measurements.items()}
-        side = bench.model.input_hw[0] // grid
-        inside = {
-            image.content: masks[Path(image.key)].reshape(grid, side, grid, -1).mean((1, 3)).ravel()
-            for image in images
-        }
-        table = build_box_table(bench.measure(measurements, options, images), inside, title)
-    else:
-        donor_images = islice(draw_correct_images(bench.model, options.data), N_DONORS)
-        bench = replace(bench, donors=[Donor(item.image_CHW, item.target) for item in donor_images])
-        settings = {
-            "steps": choose_curve_steps(grid**2),
-            "other_maskings": tuple(UNSEEN_MASKINGS.values()),
-        }
-        measurements = {name: replace(item, **settings) for name, item in measurements.items()}
-        table = build_quality_table(bench.measure(measurements, options), title)
-    print(table.to_markdown())
+    device, n_players = choose_device(), options.grid**2
+    set_float32_precision(device)
+    bench = load_bench(options, PatchGrid(grid=options.grid), device)
+    donor_images = islice(draw_correct_images(bench.model, options.data), N_DONORS)
+    bench = replace(bench, donors=[Donor(item.image_CHW, item.target) for item in donor_images])
+    single_pass_methods = CNN_METHODS if bench.model.transformer is None else TRANSFORMER_METHODS
+    steps = None if options.all_steps else choose_curve_steps(n_players)
+    measurements = {
+        name: OrderMeasurement(
+            method=build_method(name), steps=steps, other_maskings=tuple(UNSEEN_MASKINGS.values())
+        )
+        for name in (REFERENCE, *(options.methods or COMMON_METHODS + single_pass_methods))
+    }
+    results = bench.measure(measurements, options)
+    print(build_table(results, f"{options.model}, {n_players} patches").to_markdown())
 
 
 if __name__ == "__main__":

@@ -32,8 +32,9 @@ class Recording(NamedTuple):
 
 
 def list_overrides(data: Path, model: str, pixels: int, n_images: int) -> list[str]:
-    """Return the arguments of a default run of one of `MODELS` on a random sample of images."""
+    """Return the arguments of a run of one of `MODELS` on a random sample of images."""
     return [
+        "methods=[moxi_fast,gradcam,random_0]",
         *MODELS[model].format(pixels=pixels).split(),
         f"model.preprocessing.input_size=[3,{pixels},{pixels}]",
         *(f"dataset={data.resolve()}", f"dataset.limit={n_images}", "dataset.seed=0"),

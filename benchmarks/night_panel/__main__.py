@@ -3,7 +3,7 @@
     python -m benchmarks.night_panel imagenette --model mobilenetv3_small_100 --out runs/panel
 
 The folder holds `images/`, with 50 photographs of 224 x 224 pixels for each of ten classes, and
-`boxes.csv`. The first ten photographs of each class are checked, with the default methods on 4 x 4
+`boxes.csv`. The first ten photographs of each class are checked, with three methods on 4 x 4
 patches. The second verdict of each checkpoint ignores the labels. Repeat the command to resume.
 """
 
@@ -52,7 +52,7 @@ def compute_baseline(model: str, side: int, out: Path) -> None:
         *(f"model={model}", f"model.weights={out}/baseline.pth", "model.label=baseline"),
         f"model.preprocessing={{input_size:[3,{side},{side}],crop_pct:1.0}}",
         *("players.grid=4", "metrics=[regions,pointing,energy,average_drop]"),
-        "report=false",
+        *("methods=[moxi_fast,gradcam,random_0]", "report=false"),
     ]
     if model.startswith("vit"):
         settings += ["masking=token_drop", f"+model.kwargs.img_size={side}"]

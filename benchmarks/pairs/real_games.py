@@ -13,10 +13,10 @@ import torch
 from scipy.spatial.distance import squareform
 from scipy.special import ndtri
 
-from benchmarks.attribution.comparison import choose_curve_steps
 from benchmarks.attribution.orders import (
     Bench,
     OrderMeasurement,
+    choose_curve_steps,
     draw_correct_images,
     format_mean,
     read_model_component,

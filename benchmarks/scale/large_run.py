@@ -1,4 +1,4 @@
-"""Take many JPEG images in tars through the default `run`, with an almost free network.
+"""Take many JPEG images in tars through `run`, with an almost free network.
 
     python -m benchmarks.large_run /data/imagenet-val --images 5000 50000 --pixels 28 --kill
     python -m benchmarks.large_run /data/imagenet-val --images 200 2000 --baseline ../a-checkout
@@ -98,7 +98,8 @@ def measure_run(
 
     shutil.rmtree(run, ignore_errors=True)
     command = ["pixel_quorum.jobs.run", str(data), f"dataset.limit={n_images}", f"out={run}"]
-    command += ["metrics=[regions]", *list_model_settings(pixels)]
+    command += ["methods=[moxi_fast,gradcam,random_0]", "metrics=[regions]"]
+    command += list_model_settings(pixels)
 
     def is_halfway() -> bool:
         n_rows = sum(pq.read_metadata(part).num_rows for part in run.glob("results/**/*.parquet"))

@@ -59,6 +59,7 @@ MOVED_TO_BENCHMARKS = {
     for name in ("beam.Beam", "joint.Joint", "windowed.Windowed")
 }
 
+_ROBUST = "pixel_quorum.attribution.methods.robust.Robust"
 _GREEDY = {"_target_": "pixel_quorum.attribution.searches.greedy.Greedy"}
 _TARGET = {"_target_": "pixel_quorum.attribution.scores.target.Target", "read": "log_odds"}
 _SCORES = {
@@ -112,6 +113,8 @@ def _upgrade_component(node: dict[str, Any]) -> dict[str, Any]:
     node = _leave_former_package(node)
     if moved := MOVED_TO_BENCHMARKS.get(str(node.get("_target_"))):
         node["_target_"] = moved
+    if node.get("_target_") == _ROBUST and "memory" in node:  # Only the earlier search had it.
+        node["_target_"] = "pixel_quorum.migrations.robust_search.EarlierRobust"
     return node
 
 

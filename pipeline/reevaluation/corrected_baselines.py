@@ -23,6 +23,7 @@ from ..core.system.counts import join_words
 from ..curves.analysis.row_settings import read_row_settings
 from ..curves.rows import CURVES
 from ..errors import UsageError
+from ..migrations.robust_search import EarlierRobust
 from ..models import Model
 from ..studies.base.description import Describer, ResultDescription, describe_results
 from ..studies.base.differences import Difference, find_differences, format_differences
@@ -49,15 +50,24 @@ def check_baseline_heatmaps(baseline: Baseline, plugins: Sequence[str]) -> None:
 
 
 def check_baseline_ranking(baseline: Baseline, plugins: Sequence[str]) -> None:
-    """Raise UsageError if a fast copy has ranked the candidates of the baseline's searches.
+    """Raise UsageError if today's searches may find other orders for the baseline's checkpoint.
 
-    The searches now run in fp32, and may find other orders for the same checkpoint.
+    That happens if a search was replaced, or if a fast copy has ranked its candidates.
     """
     fingerprints = list(baseline.fingerprints.values())
     stored = baseline.open_rows(CURVES).read_stored_settings(fingerprints)
     descriptions = describe_results(stored, plugins)
     for result in (descriptions[fingerprint] for fingerprint in fingerprints):
         method = result.method
+        if (
+            method.component.identity.get("class") == EarlierRobust.component_id
+            and not method.orders
+        ):
+            raise UsageError(
+                f"baseline={baseline.name}: An earlier version has found the orders of "
+                f"{method.name} with another search, so they cannot be compared. "
+                f"{_advise_renewal(baseline)}"
+            )
         if result.model.ranking == "fp32" or method.orders:
             continue
         if build_component(method.component.settings, allowed=plugins).searches:

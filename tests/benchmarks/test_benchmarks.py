@@ -69,6 +69,7 @@ def test_a_replay_makes_the_calls_of_a_real_run(tmp_path, monkeypatch):
         Image.fromarray(pixels.astype(np.uint8)).save(images / f"{index}.png")
     overrides = [f"dataset={images}", "model=test_vit", "model.weights=random", "players.grid=5"]
     overrides += ["model.kwargs.depth=2", "masking=token_drop", "metrics=[regions]"]
+    overrides.append("methods=[moxi_fast,gradcam,random_0]")
     recording.record_images(overrides, tmp_path)
     real, replayed = (
         replay.replay_images(overrides, tmp_path, 2, stride, 2**30) for stride in (1, 3)

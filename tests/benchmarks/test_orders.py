@@ -9,15 +9,13 @@ import pytest
 from PIL import Image
 from webdataset import TarWriter
 
-from benchmarks.attribution import comparison, screened
+from benchmarks.attribution import screened, unseen_maskings
 from benchmarks.attribution.orders import Bench, OrderMeasurement, RowFile
-from benchmarks.attribution.unseen_maskings import RegressionAlone
 from pixel_quorum.api.presets import build_preset
 from pixel_quorum.attribution.metrics.regions import Regions
-from pixel_quorum.inference.game import OBJECTIVES, VariantGameQuery
+from pixel_quorum.inference.game import OBJECTIVES
 from pixel_quorum.inference.game.standalone import build_toy_game, drive_coroutine
 from pixel_quorum.inference.masking.black import Black
-from pixel_quorum.inference.masking.blur import Blur
 from pixel_quorum.inference.masking.token_drop import TokenDrop
 from pixel_quorum.inference.players.patch_grid import PatchGrid
 from tests.support.searches import build_small_vit
@@ -64,22 +62,6 @@ def test_two_orders_from_the_same_passes_count_those_passes_once():
     row = drive_coroutine(measurement.measure(game), answer)
     assert row["orders"]["insertion"] != row["orders"]["deletion"]
     assert row["total_forwards"] == 2**4
-
-
-def test_the_regression_alone_ranks_an_additive_game_by_its_weights():
-    game, answer = build_toy_game(add_weights, 4)
-    maskings = []
-
-    def answer_under_any_masking(query):
-        if not isinstance(query, VariantGameQuery):
-            return answer(query)
-        maskings.append(query.masking)
-        return drive_coroutine(query.play(game), answer)
-
-    measurement = OrderMeasurement(method=RegressionAlone(samples=20))
-    row = drive_coroutine(measurement.measure(game), answer_under_any_masking)
-    assert row["orders"]["insertion"] == row["orders"]["deletion"] == [2, 0, 3, 1]
-    assert row["total_forwards"] == 2 * 20 * 4 + 1 and maskings == [Blur()]
 
 
 def test_truncated_line_loses_only_its_own_row(tmp_path):
@@ -134,10 +116,13 @@ def test_a_loss_is_positive_for_both_objectives_if_exact_search_is_better():
 
 def test_methods_are_compared_on_the_images_that_both_have():
     results = {
-        "gradcam": {"a": build_row(0.7, 0.3)},
+        "moxi_robust": {"a": build_row(0.9, 0.1), "b": build_row(0.5, 0.5)},
         "lime": {},
-        "moxi_fast": {"a": build_row(0.9, 0.1), "b": build_row(0.5, 0.5)},
+        "gradcam": {"a": build_row(0.7, 0.3)},
     }
-    moxi, gradcam = comparison.build_table(results, ["zero", "blur"], "").rows
-    assert moxi[:4] == ["`moxi_fast`", "2", "10", "0.700"]
-    assert gradcam == ["`gradcam`", "1", "10", "0.700", "-0.200", "0.700", "-0.200"]
+    results["gradcam"]["a"]["other_aucs"] = [build_row(x, 0.2)["auc"] for x in (0.4, 0.8)]
+    for row in results["moxi_robust"].values():
+        row["other_aucs"] = [build_row(x, 0.2)["auc"] for x in (0.6, 0.8)]
+    moxi, gradcam = unseen_maskings.build_table(results, "").rows
+    assert moxi[:4] == ["moxi_robust", "2", "10", "0.700"]
+    assert gradcam == ["gradcam", "1", "10", "0.700", "0.600", "0.800", "+0.200", "+0.050"]

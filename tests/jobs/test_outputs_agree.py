@@ -113,7 +113,8 @@ def test_each_mean_of_a_sweep_has_one_value_and_each_cell_one_name(project):
 
 def test_a_heatmap_that_the_swept_masking_cannot_change_has_one_row(project):
     records = parse_csv((project[0] / "sweep/tables/results.csv").read_text())
-    methods = ["gradcam", "moxi_fast, blur", "moxi_fast, zero", "random_0"]
+    searches = [f"moxi_{x}, {y}" for x in ("fast", "robust") for y in ("blur", "zero")]
+    methods = ["gradcam", *searches, "random_0"]
     assert sorted(record["method"] for record in records) == methods
 
 
@@ -140,7 +141,7 @@ def test_the_patches_until_the_flip_have_one_median_and_means_of_common_images(p
             x for x in summary if all(x[k] == own[0][k] for k in ("fingerprint", "objective"))
         )
         assert stored["flip"] == pytest.approx(mean)
-        assert line[2] == f"{mean:.1f}" + "†" * (record["method"] == "moxi_fast")
+        assert line[2] == f"{mean:.1f}" + "†" * record["method"].startswith("moxi")
 
 
 @pytest.mark.parametrize("out", ARGUMENTS)

@@ -15,6 +15,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from pixel_quorum.core.storage import Writer
+from pixel_quorum.errors import UsageError
 from tests.support import pets
 from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
@@ -70,12 +71,12 @@ def read_summary():
     }
 
 
-def test_the_same_run_computes_nothing_and_gives_every_stored_number(computed_rows):
+def test_the_stored_rows_give_every_stored_number(computed_rows):
     files, before = read_row_files(), read_summary()
     gains = pq.read_table("curves/interactions.parquet")["gain"].to_pylist()
     for name in ("summary", "interactions"):
         Path(f"curves/{name}.parquet").unlink()
-    assert run_job_inline("run", *RUN) == 0
+    assert run_job_inline("aggregate", "out=curves") == 0
     assert not computed_rows and read_row_files() == files
     after = read_summary()
     assert len({key[:3] for key in after}) == 5 * 2 * 2
@@ -91,13 +92,29 @@ def test_the_same_run_computes_nothing_and_gives_every_stored_number(computed_ro
     )
 
 
-def test_the_run_continues_with_only_the_rows_of_an_added_image(computed_rows):
+def test_the_run_continues_with_only_an_added_image_and_the_replaced_search(computed_rows):
     files = read_row_files()
     pets.draw_pet("dog", np.random.default_rng(0))[0].save("few/dog/new.png")
     np.save("heatmaps/dog/new.npy", np.eye(32))
     assert run_job_inline("run", *RUN) == 0
-    assert [row["key"] for row in computed_rows] == ["dog/new"] * 5 * 2 * 2
+    others = [row["key"] for row in computed_rows if row["method"] != "moxi_robust"]
+    assert others == ["dog/new"] * 4 * 2 * 2 and len(computed_rows) - len(others) == 4 * 2 * 2
     assert files.items() <= read_row_files().items()
+    assert run_job_inline("aggregate", "out=curves", "rows=all") == 0
+    summary = pq.read_table("curves/summary.parquet").to_pylist()
+    assert sum(row["method"] == "moxi_robust" for row in summary) == 2 * 2 * 2
+
+
+def test_the_orders_of_the_replaced_search_never_pass_for_those_of_todays():
+    with pytest.raises(UsageError, match="stored orders of moxi_robust do not fit"):
+        run_job_inline("run", *RUN[:-3], "orders=curves", "out=other")
+
+
+def test_a_baseline_with_the_replaced_search_is_refused():
+    promotion = ("promote=true", "baseline=main", "+where.curve_masking=[zero]", "out=curves")
+    assert run_job_inline("reevaluate", *promotion) == 0
+    with pytest.raises(UsageError, match="orders of moxi_robust with another search"):
+        run_job_inline("reevaluate", "baseline=main", "model.weights=first.pth", "out=check")
 
 
 def test_the_gate_decides_as_before_from_the_stored_rows(computed_rows):

@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
 BASELINE = ("pets", *pets.SETTINGS, "model.weights=biased.pth", "out=run", "plugins=[tests]")
 CAT, DOG = {"name": "cat", "grass": True}, {"name": "dog"}
 PROGRESS = re.compile(r".* rows are there; .*|.* \.\.\.|\d+ images in .*")
-METHODS = {"gradcam": "Grad-CAM", "moxi_fast": "MoXI (fast)"}
+METHODS = {"gradcam": "Grad-CAM", "moxi_fast": "MoXI (fast)", "moxi_robust": "MoXI (robust)"}
 
 
 @pytest.fixture(autouse=True)
@@ -73,7 +73,7 @@ def test_a_sound_night_is_short_and_all_its_outputs_agree(capsys):
 
     sides = average_rows("run"), average_rows("night")
     drift = list(csv.DictReader(Path("night/drift.csv").read_text().splitlines()))
-    assert len(verdict["means"]) == len(drift) == len(sides[0]) == 12
+    assert len(verdict["means"]) == len(drift) == len(sides[0]) == 16
     for mean in verdict["means"]:
         method, metric, objective = key = mean["method"], mean["metric"], mean["objective"]
         expected = pytest.approx([side[key] for side in sides])

@@ -26,9 +26,7 @@ def cache_coalitions[Result](
     The cache holds all outputs, including features, until the coroutine returns. It starts with
     `ends`, the outputs for the empty and the full coalition, if they are given.
     """
-    cache = CoalitionCache()
-    if ends is not None:
-        cache.store(_build_cache_keys(build_end_coalitions(n_players)), ends)
+    cache = CoalitionCache() if ends is None else CoalitionCache.from_ends(n_players, ends)
     return cache.serve(coroutine)
 
 
@@ -56,6 +54,13 @@ class CoalitionCache:
         self._row_numbers: dict[bytes, int] = {}
         self._answers: list[Outputs] = []
         self._first_row_numbers = [0]
+
+    @classmethod
+    def from_ends(cls, n_players: int, ends: Outputs) -> CoalitionCache:
+        """Return a cache that holds the outputs for the empty and the full coalition."""
+        cache = cls()
+        cache.store(_build_cache_keys(build_end_coalitions(n_players)), ends)
+        return cache
 
     def store(self, keys: list[bytes], outputs: Outputs) -> None:
         """Store model outputs with one row for each cache key. Only the features are copied."""

@@ -24,5 +24,12 @@ class Blur(PixelMasking):
         check_limits(self, "masking")
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
-        """Return the whole image after blurring, (C, H, W)."""
-        return gaussian_blur(image_CHW, [self.kernel, self.kernel], [self.sigma, self.sigma])
+        """Return the whole image after blurring, (C, H, W).
+
+        The kernel is cut where it would reach beyond the reflection of a small image.
+        """
+        height, width = (min(self.kernel, 2 * side - 1) for side in image_CHW.shape[-2:])
+        # One pass for each axis gives the same result, and is far quicker for a wide kernel.
+        for kernel in ([width, 1], [1, height]):
+            image_CHW = gaussian_blur(image_CHW, kernel, [self.sigma, self.sigma])
+        return image_CHW

@@ -119,8 +119,8 @@ def test_a_call_from_python_is_reproduced_and_its_protocol_names_the_arguments(p
     )
     paragraph = result.protocol.partition("\n")[0]
     assert "We ran ours, with alpha set to 0.25 and beta set to 3." in paragraph
-    fills = "set to 0 after the normalisation, and in other passes blurred with a Gaussian"
+    fills = "set to 0 after the normalisation, and in other passes replaced with blur (sigma 20"
     assert f"For MoXI (robust), the hidden parts were {fills}" in paragraph
     facts = {fact["fact"]: fact["value"] for fact in result.facts.to_pylist()}
-    assert facts["method_maskings"] == '{"moxi_robust": ["blur"]}'
+    assert facts["method_maskings"] == '{"moxi_robust": ["blur(sigma=20, kernel=81)"]}'
     assert_reproduced("run")

@@ -27,7 +27,7 @@ def search(method, own, blurred, n_players, key="", **game_settings):
     def answer(query):
         sizes.append(query.sets)
         if isinstance(query, VariantGameQuery):
-            assert query.masking == Blur()
+            assert query.masking == Blur(sigma=20, kernel=81)
             return drive_coroutine(query.play(other_game), answer_other)
         return answer_own(query)
 
@@ -38,12 +38,11 @@ def add_up(weight_N):
     return lambda visible_CN: visible_CN.double() @ torch.as_tensor(weight_N).double()
 
 
-@pytest.mark.parametrize("n_players", [1, 2, 3, 20])
+@pytest.mark.parametrize("n_players", [1, 2, 3, 20, 49])
 def test_an_additive_game_is_ordered_by_its_weights_and_the_path_follows_the_order(n_players):
     weight_N = np.random.default_rng(0).permutation(n_players) / 50
     value = add_up(weight_N)
-    # The regression's penalty can exchange players whose weights are nearly equal.
-    explanation, n_evaluated = search(Robust(prior=0), value, value, n_players)
+    explanation, n_evaluated = search(Robust(), value, value, n_players)
     for objective, attribution in explanation.items():
         assert attribution.order == np.argsort(-weight_N).tolist()
         picked_CN = build_prefix_coalitions(attribution.order, n_players)
@@ -51,6 +50,27 @@ def test_an_additive_game_is_ordered_by_its_weights_and_the_path_follows_the_ord
         torch.testing.assert_close(attribution.path.value_C.double(), expected_C)
     assert sum(x.evaluations for x in explanation.values()) == n_evaluated
     assert n_evaluated <= Robust().most_forwards(n_players)
+
+
+def test_49_players_take_at_most_300_passes_with_their_curves_and_own_values():
+    seen = set()
+
+    def value(visible_CN):
+        seen.update(map(tuple, visible_CN.tolist()))
+        return add_up(np.arange(49))(visible_CN).sin()
+
+    _, n_evaluated = search(Robust(), value, add_up(np.arange(49)), 49)
+    assert 290 <= n_evaluated <= Robust().most_forwards(49) <= 300
+    alone_NN = np.eye(49, dtype=bool)
+    assert seen >= set(map(tuple, np.vstack([alone_NN, ~alone_NN]).tolist()))
+
+
+def test_players_that_count_only_together_come_first_although_their_own_values_are_zero():
+    def value(visible_CN):
+        return (visible_CN[:, [2, 5, 11]].sum(1) >= 2).double()
+
+    explanation, _ = search(Robust(), value, value, 25)
+    assert [set(x.order[:3]) for x in explanation.values()] == [{2, 5, 11}] * 2
 
 
 def test_a_player_that_matters_under_both_maskings_precedes_an_artefact_of_one():
@@ -82,9 +102,9 @@ def test_the_orders_depend_on_the_sample_and_on_nothing_else():
     assert orders[0] == orders[1] != orders[2]
 
 
-def test_the_second_masking_must_differ_from_the_first_and_need_no_donors():
-    with pytest.raises(UsageError, match="needs two maskings"):
-        search(Robust(), add_up([1, 2]), add_up([1, 2]), 2, masking=Blur())
+def test_the_second_masking_may_equal_the_first_but_cannot_be_donors():
+    explanation, _ = search(Robust(), add_up([1, 2]), add_up([1, 2]), 2, masking=Robust().masking)
+    assert explanation["insertion"].order == [1, 0]
     with pytest.raises(UsageError, match="cannot be donors"):
         Robust(masking=Donors())
 

@@ -2,6 +2,7 @@
 
 import pytest
 import torch
+from scipy.ndimage import gaussian_filter
 
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.masking.black import Black
@@ -51,6 +52,15 @@ def test_full_coalition_equals_unmasked_forward_pass(masking, tiny_model):
         tiny_model, masking, state, torch.ones(1, 4, dtype=torch.bool)
     )
     torch.testing.assert_close(logits_BK, tiny_model.logits(IMAGE[None]))
+
+
+@pytest.mark.parametrize(("height", "width"), [(160, 160), (8, 60), (1, 1)])
+def test_a_wide_blur_is_scipys_with_a_radius_that_fits_the_image(tiny_model, height, width):
+    image_CHW = IMAGE[:, :height, :width]
+    radius = (min(40, height - 1), min(40, width - 1))
+    expected_CHW = gaussian_filter(image_CHW, 20, mode="mirror", radius=radius, axes=(1, 2))
+    blurred_CHW = Blur(sigma=20, kernel=81).fill(tiny_model, image_CHW)
+    torch.testing.assert_close(blurred_CHW, torch.from_numpy(expected_CHW))
 
 
 def test_zero_black_mean_and_blur_give_expected_fills(tiny_model):

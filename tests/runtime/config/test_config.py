@@ -246,7 +246,7 @@ def test_help_shows_comments_of_chosen_presets():
         "# Where the label is stored: cls, or json.<field>.",
         "# An image is given up after it has crashed this many workers.",
         "# model=timm\n# Any timm model",
-        "# methods=[moxi_fast,gradcam,random_0]",
+        "# methods=[moxi_robust,moxi_fast,gradcam,random_0]",
         "metrics                average_drop",
         "# metrics=regions\n",
     ):

@@ -72,7 +72,7 @@ def test_the_default_run_on_a_gpu_agrees_with_the_cpu(settings, demo_shards, tmp
 @pytest.mark.thorough
 @pytest.mark.usefixtures("resnet18", "forked_processes")
 def test_the_default_run_on_a_simulated_gpu_agrees_with_the_cpu(demo_shards, tmp_path):
-    small = ("dataset.limit=2", "model.preprocessing.input_size=[3,56,56]")
+    small = ("dataset.limit=2", "model.preprocessing.input_size=[3,56,56]", "players.grid=6")
     start = partial(start_on_simulated_gpu, tmp_path)
     output = compare_with_cpu(start, tmp_path, demo_shards, *small)
     assert f"The GPU had work for {BUSY_PERCENT}% of the time" in output

@@ -1,0 +1,33 @@
+"""Describe the rows that `moxi_robust` has stored up to release 0.6.0, with another search."""
+
+from dataclasses import dataclass
+from typing import Any, ClassVar, NoReturn
+
+
+@dataclass(frozen=True, kw_only=True)
+class EarlierRobust:
+    """The settings and traits of that search, so that its rows never pass for those of today's."""
+
+    component_id: ClassVar[str] = "pipeline.attribution.methods.robust.Robust"
+    explains = "log_odds"
+    searches = has_interactions = has_separate_orders = True
+    scored = False
+    objectives = ("insertion", "deletion")
+
+    masking: Any
+    samples: int
+    prior: float
+    memory: float
+    smoothing: float
+    shortlist: int
+    margin: float
+    seed: int
+
+    @property
+    def other_maskings(self) -> tuple[Any, ...]:
+        """The maskings that the search has used besides the run's masking."""
+        return (self.masking,)
+
+    def explain(self, game: Any) -> NoReturn:
+        """Raise ValueError, because only the stored orders remain."""
+        raise ValueError("moxi_robust has another search now. Repeat the run of these orders.")
