@@ -201,7 +201,7 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> Check:
         check_model=partial(check_baseline_logits, baseline, evaluation),
     )
     notes = [*model_notes, *check_baseline_code(baseline, evaluation), *notes]
-    evaluations = [resolve_orders(entry | matched) for entry in evaluations]
+    evaluations = [dict[str, Any](resolve_orders(entry | matched)) for entry in evaluations]
     evaluation = evaluations[0]
     check_inputs = CheckInputs(
         before=before, dataset=evaluation["dataset"], reference=reference, retest=None, notes=notes
