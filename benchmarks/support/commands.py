@@ -1,5 +1,6 @@
 """Measure whole commands with all their processes, and keep the finished measurements."""
 
+import itertools
 import json
 import os
 import signal
@@ -13,7 +14,9 @@ from typing import Any
 import psutil
 
 ROOT = Path(__file__).resolve().parents[2]
-POLL_INTERVAL_S = 2.0
+POLL_INTERVAL_S = 0.25
+"""The CPU time that a process uses after the last poll is not counted."""
+POLLS_PER_INSPECTION = 8
 """Reading the memory of all processes takes 50 ms, which the measured job then lacks."""
 
 
@@ -56,13 +59,14 @@ def measure_command(
     started_at = time.monotonic()
     with log.open("wb") as output:
         job = psutil.Popen(command, cwd=checkout, env=environment, stdout=output, stderr=output)
+        polls = itertools.count()
         while job.poll() is None:
-            memory = 0
+            memory, inspects = 0, next(polls) % POLLS_PER_INSPECTION == 0
             with suppress(psutil.Error):
                 for process in [job, *job.children(recursive=True)]:
                     with suppress(psutil.Error):
                         cpu_by_process[process] = sum(process.cpu_times()[:2])
-                        memory += process.memory_full_info().pss
+                        memory += process.memory_full_info().pss if inspects else 0
             result["peak_gb"] = max(result["peak_gb"], memory / 1e9)
             text = log.read_text(encoding="utf-8", errors="replace")
             reached = [mark for mark in marks if mark in text and mark not in result["cpu_s"]]
@@ -73,7 +77,7 @@ def measure_command(
                 job.send_signal(signal.SIGINT)
                 job.wait()
                 return result
-            if kill_when and kill_when():
+            if inspects and kill_when and kill_when():
                 for process in cpu_by_process:
                     with suppress(psutil.Error):
                         process.kill()

@@ -11,7 +11,7 @@ import torch
 from benchmarks import whole_job
 from benchmarks.support.commands import Results, measure_command
 from benchmarks.support.turns import describe_machine
-from benchmarks.whole_job.peer import METHODS, WHOLE_STEPS
+from benchmarks.whole_job.peer import FIRST_IMAGES, METHODS, MODEL, WHOLE_STEPS
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.curves.rows import CURVES
 
@@ -26,9 +26,10 @@ def build_command(side: str, options: argparse.Namespace, result: Path) -> list[
     data = str(options.data.resolve())
     if side == "peer":
         arguments = (data, options.images, options.metric, WHOLE_STEPS[options.metric], result)
-        return ["benchmarks.whole_job.peer", *map(str, arguments)]
+        return ["benchmarks.whole_job.peer", *map(str, arguments), "--model", options.model]
     return [
-        *("pixel_quorum.jobs.run", data, "model=resnet18", f"methods=[{','.join(METHODS)}]"),
+        *("pixel_quorum.jobs.run", data, f"model={options.model}", FIRST_IMAGES),
+        f"methods=[{','.join(METHODS)}]",
         *(f"metrics=[{options.metric}]", f"dataset.limit={options.images}", f"out={result}"),
         *options.set,
     ]
@@ -64,11 +65,12 @@ def main() -> None:
     )
     parser.add_argument("data", type=Path, help="A directory of tars.")
     parser.add_argument("--images", type=int, default=100, help="The number of images.")
+    parser.add_argument("--model", default=MODEL, help="A pretrained model of timm.")
     parser.add_argument("--metric", choices=WHOLE_STEPS, default="regions")
     parser.add_argument("--out", type=Path, default=Path("runs/whole-job"))
     parser.add_argument("--set", nargs="*", default=[], help="Further settings of our runs.")
     options = parser.parse_args()
-    out = options.out.resolve() / f"{options.metric}-{options.images}"
+    out = options.out.resolve() / f"{options.model}-{options.metric}-{options.images}"
     out.mkdir(parents=True, exist_ok=True)
     print(describe_machine(torch.device("cpu")))
     results = Results(out / "benchmark.json")
@@ -81,7 +83,9 @@ def main() -> None:
         times[side] = result["wall_s"]["end"], result["cpu_s"]["end"]
         aucs[side] = read_aucs(side, out / side)
     for side, (wall_s, cpu_s) in times.items():
-        print(f"{side}: {wall_s:.0f} s, {cpu_s:.0f} CPU s, speed {times['peer'][0] / wall_s:.2f}")
+        print(f"{side}: {wall_s:.0f} s, {cpu_s:.1f} CPU s")
+    by_wall, by_cpu = np.divide(times["peer"], times["ours"])
+    print(f"our speed-up: {by_wall:.2f} in wall time, {by_cpu:.2f} in CPU time")
     print_differences(aucs["ours"], aucs["peer"])
 
 

@@ -31,7 +31,7 @@ import torch
 from benchmarks.attribution.curve_points import estimate_at_all_offsets
 from benchmarks.support.commands import measure_command
 from benchmarks.support.turns import describe_machine
-from benchmarks.whole_job.peer import BATCH_SIZE, WHOLE_STEPS
+from benchmarks.whole_job.peer import BATCH_SIZE, FIRST_IMAGES, WHOLE_STEPS
 
 ROOT = Path(__file__).resolve().parents[2]
 N_STEPS = WHOLE_STEPS["rise"]
@@ -118,7 +118,7 @@ def main() -> None:
                 "metrics=[rise]",
             ),
             *(f"curve_points={points}", f"dataset.limit={n_images}", f"out={out / 'ours'}"),
-            *("cluster.actors=0", "cluster.threads=1"),
+            *("cluster.actors=0", "cluster.threads=1", FIRST_IMAGES),
         ]
     }
     peer_images = {}

@@ -24,6 +24,8 @@ METHODS = ("gradcam", "saliency", "input_x_gradient")
 SIDE, PATCH_SIDE = 224, 32
 WHOLE_STEPS = {"regions": 49, "rise": 224}
 BATCH_SIZE = 10
+FIRST_IMAGES = "dataset.seed=null"
+"""Makes our runs take the images that the peer reads, instead of a random sample."""
 
 
 def read_batches(data: Path, n_images: int, model: nn.Module) -> Iterator[tuple[list[str], Tensor]]:
@@ -49,14 +51,27 @@ def fold_batch_norms(model: nn.Module) -> nn.Module:
     return folded.to(memory_format=torch.channels_last)
 
 
+def compute_cam(model: Any, x_BCHW: Tensor, target_B: Tensor) -> Tensor:
+    """Return Grad-CAM (B, 1, h, w) of the last feature map, or of a transformer's last block."""
+    from captum.attr import LayerActivation, LayerGradCam, LayerGradientXActivation
+
+    if not hasattr(model, "patch_embed"):
+        layer = model.layer4 if hasattr(model, "layer4") else model.blocks
+        return LayerGradCam(model, layer).attribute(x_BCHW, target_B, relu_attributions=True)
+    # Captum's Grad-CAM would take the tokens for channels.
+    layer, patches = model.blocks[-1].norm1, slice(model.num_prefix_tokens, None)
+    gradient = LayerGradientXActivation(model, layer, multiply_by_inputs=False)
+    weight_B1D = gradient.attribute(x_BCHW, target_B)[:, patches].mean(1, keepdim=True)
+    cam_BL = (weight_B1D * LayerActivation(model, layer).attribute(x_BCHW)[:, patches]).sum(2)
+    return cam_BL.relu().view(-1, 1, *model.patch_embed.grid_size)
+
+
 def compute_heatmap(method: str, model: nn.Module, x_BCHW: Tensor, target_B: Tensor) -> Tensor:
     """Return Captum's heatmaps (B, 1, H, W) for one of `METHODS`."""
-    from captum.attr import InputXGradient, LayerGradCam, Saliency
+    from captum.attr import InputXGradient, Saliency
 
     if method == "gradcam":
-        layer = model.get_submodule("layer4" if hasattr(model, "layer4") else "blocks")
-        cam_B1hw = LayerGradCam(model, layer).attribute(x_BCHW, target_B, relu_attributions=True)
-        return interpolate(cam_B1hw, x_BCHW.shape[2:], mode="bilinear")
+        return interpolate(compute_cam(model, x_BCHW, target_B), x_BCHW.shape[2:], mode="bilinear")
     x_BCHW = x_BCHW.clone().requires_grad_()
     if method == "saliency":
         return Saliency(model).attribute(x_BCHW, target_B).amax(1, keepdim=True)
