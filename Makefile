@@ -40,7 +40,7 @@ $(VENV)/.ready: $(VENV)/.demo
 	$(BIN)/python -m pip install --quiet -c constraints.txt --force-reinstall --no-deps opencv-contrib-python-headless
 	@touch $@
 
-quickstart: $(VENV)/.demo ## curves and interactions of six photographs, and the audit of a model with a shortcut
+quickstart: $(VENV)/.demo ## compare attribution methods on six photographs
 	$(BIN)/pixel-quorum quickstart out=$(OUT)
 
 undesirable: $(VENV)/.demo ## find the pixels that stand in the true class's way

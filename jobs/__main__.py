@@ -18,7 +18,7 @@ Find the groups of pixels that carry a vision model's decisions, over whole data
   pixel-quorum audit val/ model=resnet50            # finds a model's flaws and shortcuts
 
 Main commands
-  quickstart    Try both jobs on small examples.
+  quickstart    Compare attribution methods on six example photographs.
   run           Compare attribution methods on WebDataset tars or a folder. Run it again to resume.
   show          Plot the orders, curves and interactions of one image.
   recommend     Find the best attribution method for a model, using as few images as possible.

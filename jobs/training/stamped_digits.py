@@ -1,4 +1,4 @@
-"""Make the quickstart's example: a fine-tuned model that has learnt a shortcut, and its images.
+"""Make the tutorial's example: a fine-tuned model that has learnt a shortcut, and its images.
 
 The images are scikit-learn's handwritten threes and eights, which come from the UCI repository
 (Alpaydin and Kaynak, 1998). We pretend that they were scanned by two scanners, of which B prints a

@@ -59,13 +59,12 @@ def announce_first_answer(verdict: Verdict) -> None:
     print(f"\n{format_screen(verdict)}\n\nThe {subject} is in {report_path}", flush=True)
 
 
-def announce_verdict(settings: Mapping[str, Any], *, is_printed: bool) -> StudySummary | None:
-    """Write the verdict before the evidence is searched, and print at least its path."""
+def announce_verdict(settings: Mapping[str, Any]) -> StudySummary | None:
+    """Write and print the verdict before the evidence is searched."""
     report_path, (summary, *others) = _aggregate(settings, {"findings": None}, is_tracked=False)
     if not others:  # No image could be classified, so there is only the summary of the search.
         return None
-    if is_printed:
-        print(f"\n{summary.document.to_text()}")
+    print(f"\n{summary.document.to_text()}")
     print(f"\nThe verdict is in {report_path}\n", flush=True)
     return summary
 

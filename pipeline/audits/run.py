@@ -47,14 +47,11 @@ SETUP_LOGGERS = ("pixel_quorum.models", "pixel_quorum.data.packers.list_labels")
 FINDINGS_ANNOUNCEMENT = "Looking for error slices and shortcuts ..."
 
 
-def audit_model(
-    settings: dict[str, Any], earlier: str | None = None, *, prints_early: bool = True
-) -> Verdict | None:
+def audit_model(settings: dict[str, Any], earlier: str | None = None) -> Verdict | None:
     """Compute the missing rows of the verdict and then of the evidence, and report each.
 
     All steps share one start of Ray and one loaded model. `earlier` is the run directory of
-    another model's audit of the same data, whose work on the images alone is reused. Without
-    `prints_early`, there is no first answer, and the verdict is printed only at the end.
+    another model's audit of the same data, whose work on the images alone is reused.
 
     If too many rows fail, the successful rows are reported before the `RunError` is raised.
     """
@@ -72,7 +69,7 @@ def audit_model(
             ) as session,
         ):
             work, warnings = audit.check_model(session)
-            search_error = audit.reach_verdict(session, work, warnings, earlier, prints_early)
+            search_error = audit.reach_verdict(session, work, warnings, earlier)
             if not audit.has_evidence:
                 return reporting.write_report(audit.settings, {"findings": None})
             outcome = audit.search_evidence(session, work)
@@ -138,12 +135,7 @@ class _Audit:
         return work, warnings
 
     def reach_verdict(
-        self,
-        session: RunSession,
-        work: Work,
-        warnings: list[str],
-        earlier: str | None,
-        prints_early: bool,
+        self, session: RunSession, work: Work, warnings: list[str], earlier: str | None
     ) -> RunError | None:
         """Run the steps of the verdict. An error that still allows the evidence is returned."""
         from .verdict.steps import AuditSteps, describe_setup, reuse_earlier_audit
@@ -157,8 +149,8 @@ class _Audit:
             replace(setup, command=get_single_command("audit")),
             identities,
             work.model.transform.channels,
-            on_first_answer=reporting.announce_first_answer if prints_early else lambda _: None,
-            on_verdict=partial(self._announce_verdict, session, prints_early),
+            on_first_answer=reporting.announce_first_answer,
+            on_verdict=partial(self._announce_verdict, session),
         )
         search_error = None
         try:
@@ -172,11 +164,11 @@ class _Audit:
             steps.record_leaks()
         return search_error
 
-    def _announce_verdict(self, session: RunSession, is_printed: bool) -> None:
+    def _announce_verdict(self, session: RunSession) -> None:
         """If the evidence follows, report the verdict now, and put the mistakes first."""
         if self.has_evidence:
             self.scopes["findings"] = None
-            self._verdict = reporting.announce_verdict(self.settings, is_printed=is_printed)
+            self._verdict = reporting.announce_verdict(self.settings)
             if self._verdict is not None:
                 confusions = self._verdict.results.confusions
                 session.first_images = {image for entry in confusions for image in entry.images}

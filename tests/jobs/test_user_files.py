@@ -35,7 +35,7 @@ CASES = {
     "findings": (["out=out", "to=out/to"], ["to/labels.json", "report/verdict.json"]),
     "pack": (["images=photos", "dataset.name=x", "out=out"], ["manifest.json", "x-000000.tar"]),
     "prototypes": ([*MODEL[1:], *DATA[:3], "out=out/p.safetensors"], ["p.safetensors"]),
-    "quickstart": (["out=out"], ["config.yaml", "audit.log"]),
+    "quickstart": (["out=out"], ["curves/config.yaml", "curves/summary.csv"]),
     "recommend": ([*MODEL, *DATA, "out=out"], ["recommendation.md", "config.yaml"]),
     "reevaluate": (["out=out", "baseline=b", "model.weights=c.pth"], ["verdict.json", "drift.csv"]),
     "run": (

@@ -48,20 +48,6 @@ def format_screen(verdict: Verdict) -> str:
     return "\n".join([*lines, *map(format_statement, shown.values())])
 
 
-def format_brief(verdict: Verdict) -> str:
-    """Format a short verdict: its headline, blockers, finding IDs, decision and first advice."""
-    blockers = [problem for problem in verdict.problems if problem.severity == "blocker"]
-    return "\n".join(
-        [
-            f"Verdict on {verdict.model}: {state_headline(verdict)}",
-            *_format_problems(blockers),
-            *_format_finding_ids(verdict),
-            wrap_text(verdict.assessment.state_decision()),
-            format_statement(list_advice(verdict)[0]),
-        ]
-    )
-
-
 def _format_problems(problems: Sequence[Problem]) -> list[str]:
     """Return a line for each of the heaviest problems, and for every doubt about the figures."""
     shown = [

@@ -2,14 +2,13 @@
 
 import io
 from collections.abc import Iterator
-from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
 
 from PIL import Image
 
 from ...errors import UsageError
-from .entries import Box, Entry
+from .entries import Entry
 
 DEMO_IMAGES = (
     ("skimage", "data/chelsea.png", 282),  # tiger cat
@@ -25,38 +24,23 @@ DEMO_IMAGES = (
 
 The classes are model-labelled guesses, so an accuracy against them says nothing about a model.
 """
-QUICKSTART_IMAGES = (
-    ("skimage", "data/chelsea.png", 285),  # Egyptian cat
-    ("skimage", "data/coffee.png", 967),  # espresso
-    ("skimage", "data/camera.png", 872),  # tripod, in greyscale
-    ("skimage", "data/motorcycle_left.png", 665),  # moped
-    ("matplotlib", "mpl-data/sample_data/grace_hopper.jpg", 457),  # bow tie
-)
-"""Images whose class ResNet-18 recognises. They are model-labelled, with its predictions."""
-PHOTOGRAPHS: dict[str, tuple[str, str, Box | None]] = {
-    "cat": ("skimage", "data/chelsea.png", None),  # Stefan van der Walt, CC0
-    "espresso": ("skimage", "data/coffee.png", None),  # Rachel Michetti, CC0
-    "tripod": ("skimage", "data/camera.png", None),  # Lav Varshney, CC0
-    "motorcycle": ("skimage", "data/motorcycle_left.png", None),  # Middlebury stereo data, 2014
-    "shuttle": ("skimage", "data/astronaut.png", (290, 0, 512, 290)),  # NASA, public domain
-    "suit": ("matplotlib", "mpl-data/sample_data/grace_hopper.jpg", None),  # US Navy, public domain
+PHOTOGRAPHS: dict[str, tuple[str, str]] = {
+    "cat": ("skimage", "data/chelsea.png"),  # Stefan van der Walt, CC0
+    "espresso": ("skimage", "data/coffee.png"),  # Rachel Michetti, CC0
+    "tripod": ("skimage", "data/camera.png"),  # Lav Varshney, CC0
+    "motorcycle": ("skimage", "data/motorcycle_left.png"),  # Middlebury stereo data, 2014
+    "temple": ("sklearn", "datasets/images/china.jpg"),  # danielbuechele on Flickr, CC BY 2.0
+    "suit": ("matplotlib", "mpl-data/sample_data/grace_hopper.jpg"),  # US Navy, public domain
 }
-"""For each subject: the package, the path in it, and the crop if the subject is only a detail."""
+"""For each subject: the package, and the path in it."""
 
 
-@dataclass(frozen=True, kw_only=True)
 class Demo:
-    """The reader for the demo images, which it takes from the installed packages.
-
-    Attributes:
-        images: The package, the path and the class of each image.
-    """
-
-    images: tuple[tuple[str, str, int], ...] = DEMO_IMAGES
+    """The reader for the demo images, which it takes from the installed packages."""
 
     def entries(self) -> Iterator[Entry]:
         """Locate the demo images without importing their packages."""
-        for package, file, label in self.images:
+        for package, file, label in DEMO_IMAGES:
             path = _locate_file(package, file)
             details = {"source": f"{package}/{file}"}
             yield Entry.of_file(path, path.stem, label=label, details=details)
@@ -70,11 +54,11 @@ class Photographs:
     """The reader for unlabelled photographs of subjects that an ImageNet model can name."""
 
     def entries(self) -> Iterator[Entry]:
-        """Crop each photograph to its subject."""
-        for subject, (package, file, crop) in PHOTOGRAPHS.items():
+        """Convert each photograph to a PNG file that is named after its subject."""
+        for subject, (package, file) in PHOTOGRAPHS.items():
             encoded = io.BytesIO()
             with Image.open(_locate_file(package, file)) as image:
-                image.crop(crop).save(encoded, "png")
+                image.save(encoded, "png")
             details = {"source": f"{package}/{file}"}
             yield Entry(key=subject, image=encoded.getvalue(), extension="png", details=details)
 

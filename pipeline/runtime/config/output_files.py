@@ -60,7 +60,6 @@ FILES_IN_OUT = {
     "demo": _PACKED,
     "findings": _FINDINGS,
     "pack": _PACKED,
-    "quickstart": (*_AUDIT, "{curves,audit}.log"),
     "recommend": (*_RECORDS, "recommendation.{csv,md}"),
     "reevaluate": (
         *(*_RECORDS, *_DRIFT),
@@ -113,6 +112,8 @@ def _list_outputs(
         yield out, _CURVES
     if settings.get("join"):
         yield out, _RECORDS
+    if job == "quickstart":
+        yield f"{out}/curves", [*_RECORDS, *_CURVES]
     if job == "aggregate":
         for folder in REPORTS_BY_ROW_FOLDER.keys() & Storage(out).list_names():
             yield out, REPORTS_BY_ROW_FOLDER[folder]
