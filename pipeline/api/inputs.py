@@ -354,11 +354,11 @@ def _check_tensor_range(
             )
         return
     _check_is_normalised(high, preprocessing)
-    mean, std = max(preprocessing["mean"]), max(preprocessing["std"])
-    if is_in_unit_range and high - low > 0.9 and mean > 0:
+    mean, std = ([round(x, 4) for x in preprocessing[key]] for key in ("mean", "std"))
+    if is_in_unit_range and high - low > 0.9 and max(mean) > 0:
         raise UsageError(
             "images: The values of these tensors span 0 to 1, as they do before Normalize. "
-            f"Normalise them with the model's mean ({mean:.3g}) and std ({std:.3g}). If your "
+            f"Normalise them with the model's mean {mean} and std {std}. If your "
             "module takes such values, pass transform=torchvision.transforms.ToTensor()."
         )
 

@@ -115,7 +115,7 @@ def test_superpixels_of_a_tensor_with_unknown_normalisation_are_those_of_its_pix
 
 def test_tensor_that_lacks_the_normalisation_of_the_model_is_refused():
     module, x_CHW = timm.create_model("test_resnet", num_classes=5), torch.rand(3, 160, 160)
-    with pytest.raises(UsageError, match="as they do before Normalize"):
+    with pytest.raises(UsageError, match=r"before Normalize.*mean \[0.5, 0.5, 0.5\]"):
         explain(module, x_CHW, grid=2, method="random_0")
     explain(module, x_CHW, grid=2, method="random_0", transform=ToTensor())
 

@@ -12,6 +12,7 @@ from typing import Any, Literal
 import torch
 from torch import Tensor, nn
 
+from ...data.classes.class_matching import N_IMAGENET_CLASSES
 from ...errors import UsageError
 from ...models.layers import get_module_device
 from ...models.library_patches import Patches
@@ -118,6 +119,7 @@ class _OtherNetworks:
         """Compare the weights of the other layers with those of the model, whatever their names.
 
         Another implementation of the model may merge or split layers, but has the same last layer.
+        Another classifier has the model's classes, or ImageNet's, as before its fine-tuning.
         """
         given = set(self._given.modules())
         others = [layer.weight for layer in self._counts if layer not in given]
@@ -131,7 +133,7 @@ class _OtherNetworks:
 
         if all(map(is_in_model, others)):
             return "same weights"
-        has_classes = bool(weights) and len(others[-1]) == len(weights[-1])
+        has_classes = bool(weights) and len(others[-1]) in (len(weights[-1]), N_IMAGENET_CLASSES)
         is_other = has_classes and others[-1].ndim == 2 and not is_in_model(others[-1])
         return "other classifier" if is_other else "unknown network"
 

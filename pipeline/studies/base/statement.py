@@ -344,7 +344,7 @@ def _format_source(facts: Sequence[Fact]) -> str:
     if is_default(first):
         return f"[default; change with {', '.join(f'{name}=' for name in settings)}]"
     if first.source == "confirmed":
-        return f"[from {first.origin}; confirmed by the accuracy]"
+        return f"[guessed from {first.origin}; the accuracy supports it]"
     if not first.is_assumed:
         return "[given]" if first.source == "given" else f"[from {first.origin}]"
     keys = [x.removeprefix(PREPROCESSING_PREFIX) for x in settings]

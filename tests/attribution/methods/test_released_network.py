@@ -132,3 +132,15 @@ def test_trial_refuses_a_turned_heatmap_and_another_classifier(network, photo, t
     for method, cause in [(transposed, "transposed"), (built_once, "other weights")]:
         with pytest.raises(UsageError, match=cause):
             compare(method)
+
+
+def test_trial_refuses_the_released_network_in_place_of_a_fine_tuned_one(network, photo, tmp_path):
+    def built_once(model, images, targets):
+        return GRADIENT(network, images, targets)
+
+    photo.save(tmp_path / "a.png")
+    tuned = copy.deepcopy(network)
+    tuned.reset_classifier(3)
+    options = {"transform": TRANSFORM, "workers": 0, "out": tmp_path / "run"}
+    with pytest.raises(UsageError, match="other weights"):
+        compare_methods(tuned, tmp_path, methods=[built_once], **options)
