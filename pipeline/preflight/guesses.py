@@ -171,7 +171,7 @@ def doubt_weights(sample: ClassifiedSample) -> str:
         return ""
     return (
         f"Only {sample.mark_correct().sum()} of {len(sample)} sampled images are correct, which is "
-        "no better than chance. Check that the trained weights are loaded, because "
+        "no better than chance. Check the class names, and that the trained weights are loaded: "
         "load_state_dict(strict=False) skips those whose names differ."
     )
 

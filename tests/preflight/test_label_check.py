@@ -307,7 +307,8 @@ def test_only_a_model_without_names_is_offered_outputs_that_the_folders_lack():
     model, data = build_model(COLOURS[::-1].copy()), save_photos()
     assert read_outputs(check(model, data)) == [124, 123, 122, 121]
     named = replace(model, class_names=[*NAMES, *(f"other {i}" for i in range(121))])
-    assert not check(named, data).stops
+    result = check(named, data)
+    assert result.alternative is None and "no better than chance" in result.question
 
 
 @pytest.mark.parametrize(("first", "outputs"), [(0, [1, 3, 0, 2]), (1, [-1, 1, 3, 0, 2])])
