@@ -1,6 +1,6 @@
 """Try the main job on six photographs, without data of your own.
 
-The command packs the photographs into WebDataset tars, and compares attribution methods on them
+The command packs the photographs into WebDataset tars, and compares the default methods on them
 with `pixel-quorum run`. If you run it again, it computes only the missing results.
 
     pixel-quorum quickstart
@@ -45,8 +45,6 @@ def main(settings: dict[str, Any]) -> None:
     )
     arguments = [
         f"model={MODEL}",
-        "methods=[moxi_robust,moxi_fast,banzhaf_pairs,gradcam,random_0]",
-        "methods.banzhaf_pairs.forwards=512",  # This confirms only the very strongest pairs.
         "dataset.name=photographs",
         f"dataset.shards={folder}/photographs-*.tar",
         "dataset.class_names=imagenet",

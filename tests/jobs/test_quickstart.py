@@ -41,8 +41,8 @@ def test_quickstart_writes_a_report_and_leaves_no_process(tmp_path, model):
     curves = [row for row in rows if row["curve_masking"] == "zero"]
     assert len(rows) == 2 * len(curves)
     assert [len(row["interaction"]) for row in curves if row["method"] == "moxi_fast"] == [49, 49]
-    assert [row["label"] for row in curves] == [None] * 10
-    assert '<img class="links"' in (out / "curves/report/index.html").read_text()
+    assert [row["label"] for row in curves] == [None] * 8
+    assert (out / "curves/report/index.html").is_file()
     assert list(out.glob("curves/wandb/offline-run-*"))
     aucs = {row["objective"]: row["value"] for row in curves if row["method"] == "gradcam"}
     assert re.search(rf"Grad-CAM +{aucs['insertion']:.3f}\S* +{aucs['deletion']:.3f}", output)
