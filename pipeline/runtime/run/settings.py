@@ -108,6 +108,9 @@ TORCH_ENVIRONMENT = {
     # A waiting OpenMP thread sleeps after some microseconds. By default it spins for a tenth of a
     # second, on a core that the thread it waits for may need.
     "GOMP_SPINCOUNT": "3000",
+    # oneDNN compiles each convolution for each batch size. With its default of 1,024 kernels, a
+    # search's changing batches would evict them, which makes a small CNN take half as long again.
+    "ONEDNN_PRIMITIVE_CACHE_CAPACITY": "3072",
     # An operation that Apple's GPUs lack runs on the CPU instead of failing the image.
     "PYTORCH_ENABLE_MPS_FALLBACK": "1",
     # In 16 bits, an H100 would build a plan of cuDNN's attention for each new shape of a batch.
