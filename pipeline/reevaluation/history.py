@@ -1,8 +1,9 @@
 """Record the results of re-evaluations.
 
 Each distinct re-evaluation is one file, `<history>/<fingerprint>.json`. The fingerprint covers the
-rows of both runs, the images, the tolerances and the decision rule. Repeating a re-evaluation
-therefore adds no file and only updates the time under "last".
+rows of both runs, the images, the tolerances and the decision rule. Repeating the latest
+re-evaluation adds no file and only updates the time under "last". A return to an earlier one, as
+after a rollback, is the new file `<fingerprint>-<number>.json`, so the history ends with it.
 """
 
 import json
@@ -29,19 +30,24 @@ def build_history_record(
 
 
 def add_to_history(directory: str, record: HistoryRecord) -> tuple[list[HistoryRecord], bool]:
-    """Write a record. If the history has a record with the same fingerprint, keep its first time.
+    """Write a record. If the latest record has the same fingerprint, keep its first time.
 
     It returns all records, the oldest first, and whether the record is new.
     A new record comes last, whatever the clocks of earlier checks have said.
     """
     earlier = sorted(read_history(directory), key=lambda stored: stored["first"])
     records = {stored["address"]: stored for stored in earlier}
-    fingerprint = record["address"]
-    is_new = fingerprint not in records
-    records[fingerprint] = {**record, "first": records.get(fingerprint, record)["first"]}
+    address, latest = record["address"], find_latest_record(reversed(earlier))
+    if latest and latest["address"].partition("-")[0] == address:
+        address = latest["address"]
+    elif address in records:
+        address = f"{address}-{len(records)}"
+    is_new = address not in records
+    first = records.get(address, record)["first"]
+    records[address] = {**record, "address": address, "first": first}
     storage = Storage(directory)
-    content = f"{json.dumps(records[fingerprint], indent=1)}\n".encode()
-    storage.write(storage.path(f"{fingerprint}.json"), content)
+    content = f"{json.dumps(records[address], indent=1)}\n".encode()
+    storage.write(storage.path(f"{address}.json"), content)
     return list(records.values()), is_new
 
 

@@ -393,6 +393,8 @@ def _build_test_case(verdict: QuantityVerdict, *, has_failed: bool) -> ElementTr
         f"worse by {verdict.mean:+.4f} [{verdict.low:+.4f}, {verdict.high:+.4f}], "
         f"tolerance {verdict.tolerance:g}, {verdict.n} images"
     )
+    if verdict.kind == AGE:
+        details = f"{verdict.mean:.1f} days old, tolerance {verdict.tolerance:g}"
     if has_failed:
         failure = ElementTree.SubElement(case, "failure", message=verdict.why, type=verdict.word)
         failure.text = details

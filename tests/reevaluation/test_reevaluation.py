@@ -331,6 +331,17 @@ def test_repeated_reevaluation_adds_no_history_record(tmp_path):
         history.read_history(directory)
 
 
+def test_history_ends_with_a_checkpoint_that_was_rolled_back_to(tmp_path):
+    additions = []
+    for day, verdict in enumerate(["pass", "regression", "pass", "pass"], 1):
+        result, now = {"quantities": [], "verdict": verdict}, f"2026-11-0{day}T00:00:00+00:00"
+        record = history.build_history_record({"weights": verdict}, result, now)
+        records, is_new = history.add_to_history(str(tmp_path), record)
+        additions.append(is_new)
+    assert additions == [True, True, True, False]
+    assert [record["verdict"] for record in records] == ["pass", "regression", "pass"]
+
+
 def test_wandb_receives_verdict_and_alert_and_its_failure_is_not_fatal(tmp_path, monkeypatch):
     base, other = (
         write_run(tmp_path / fingerprint, fingerprint, auc_probability=auc)

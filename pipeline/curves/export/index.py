@@ -55,6 +55,8 @@ class IndexEntry(NamedTuple):
     label: int | None = None
     class_name: str | None = None
     target_name: str | None = None
+    players: str | None = None
+    masking: str | None = None
     metric: str | None = None
     curve_masking: str | None = None
     variant: str | None = None

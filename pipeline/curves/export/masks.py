@@ -70,7 +70,7 @@ class MaskRenderer(Renderer):
     def iter_images(self) -> Iterator[list[Row]]:
         """Yield each image's rows, with the names for the index. Undecided rows count as failed."""
         results = self._selection.results
-        columns = [*IDENTITY_COLUMNS, *ALIGNMENT_COLUMNS, "label"]
+        columns = [*IDENTITY_COLUMNS, *ALIGNMENT_COLUMNS, "label", "players", "masking"]
         for rows in self._selection.iter_images(
             list(dict.fromkeys(columns)), lambda table: align_with_curves(table, results.settings)
         ):

@@ -213,10 +213,12 @@ def test_modules_are_inlined_once_each_after_what_they_import():
 def test_overview_states_how_many_patches_suffice_for_the_decision(tmp_path):
     """A search that stops early needs all patches. A mistake explained for its label is ignored."""
     parts = []
+    short = {"order": [2, 0], "fraction": [0, 0.25, 0.5, 1], "probability": [0.0, 0.11, 0.3, 0.9]}
+    short["top1"] = [False, False, False, True]
     for method, flips in {"moxi": (1, 3, 1), "short": (3, 3, 3), "random": (3, 4, 4)}.items():
         rows = [
             make_curve_row(key, method, method, flip=flip, probability=[0.0, 0.11, 0.3, 0.6, 0.9])
-            | ({"order": [2, 0]} if method == "short" else {})
+            | (short if method == "short" else {})
             for key, flip in zip("abc", flips, strict=True)
         ]
         rows.append(make_curve_row("d", method, method, flip=4, target=1, prediction=2))

@@ -461,13 +461,14 @@ def test_the_masks_of_another_transform_lie_in_its_results(tmp_path, caplog):
 
 
 def test_a_sweep_of_release_0_6_0_is_exported():
-
     with unpack_release("3525cdf3"):
         steps = load_comparison("sweep").steps.to_pandas()
         assert set(steps.metric) == {"regions"} and steps.masking.nunique() == 2
         assert steps.box_left.notna().all() and steps.interaction.notna().any()
         result = export("sweep", "masked", top=1)
         assert result.maps == len(steps.query("step == 1"))
+        setups = {(row.players, row.masking) for row in read_index(result)}
+        assert setups == set(zip(steps.players, steps.masking, strict=True))
         for row in read_index(result):
             image_CHW = 2 * transforms.ToTensor()(Image.open(f"{result.to}/{row.path}")) - 1
             probability = pets.network()(image_CHW[None]).softmax(1)[0, row.target]
