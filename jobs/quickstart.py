@@ -49,7 +49,8 @@ def main(settings: dict[str, Any]) -> None:
         f"dataset.shards={folder}/photographs-*.tar",
         "dataset.class_names=imagenet",
         f"dataset.limit={config.photographs or 'null'}",
-        "cluster.threads=1",  # So small a model gains more from a worker for each core.
+        # A worker would begin with one image, whose searches do not fill the batches.
+        f"engine.images_in_flight={plan.n_images}",
         f"out={config.out}/curves",
     ]
     run.main.job(run.main.settings(arguments))
