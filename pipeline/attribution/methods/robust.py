@@ -96,6 +96,11 @@ class Robust(Component, place="moxi_robust"):
         """The maskings that the search uses besides the run's masking."""
         return (self.masking,)
 
+    @property
+    def searched_maskings(self) -> tuple[str, ...]:
+        """Any blur also favours the search under the usual blur, so that curve is not unseen."""
+        return ("blur",) if isinstance(self.masking, Blur) else ()
+
     def most_forwards(self, n_players: int) -> int:
         """Return the forward passes of both orders, including their curves and own values."""
         # The own values answer the first step of an order, and give two points of its curve.

@@ -14,7 +14,7 @@ import numpy as np
 from ...analysis.statistics.intervals import Estimate, has_too_few_samples
 from ...analysis.statistics.ranking import Mark, Ranking
 from ...analysis.statistics.score_array import ScoreArray
-from ...attribution.methods.base import list_used_maskings
+from ...attribution.methods.base import list_searched_maskings, list_used_maskings
 from ...core.components import get_component_name
 from ...core.components.limits import OBJECTIVES
 from ...studies.base import AggregationOptions
@@ -188,5 +188,6 @@ def _arrange_qualities(
 
 
 def _name_used_maskings(group: RowGroup) -> list[str]:
-    maskings = list_used_maskings(group.settings.method, group.key["masking"])
-    return list(dict.fromkeys(map(get_component_name, maskings)))
+    method, run_masking = group.settings.method, group.key["masking"]
+    used = map(get_component_name, list_used_maskings(method, run_masking))
+    return list(dict.fromkeys([*used, *list_searched_maskings(method, run_masking)]))
