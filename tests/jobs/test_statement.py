@@ -145,7 +145,7 @@ def test_borrowed_orders_and_missing_weights_are_stated(sound_output):
     statement = find_statement(capture("check", "pets", *words, "methods=[saliency]"))
     assert "with the orders of network@" in statement and "built with grass 1 [given]" in statement
     assert re.search(r"untrained weights.* \[ASSUMED: [^\]]*model\.weights", statement)
-    with pytest.raises(UsageError, match="orders=sound: This run has no orders of moxi_fast"):
+    with pytest.raises(UsageError, match="orders=sound: This run has no orders of moxi_robust"):
         capture("check", "pets", *words)
 
 

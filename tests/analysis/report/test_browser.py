@@ -313,13 +313,14 @@ def test_images_in_a_chunk_are_loaded_from_beside_the_page(tab):
 
 
 def test_clicking_a_header_sorts_the_table_in_both_directions(tab):
-    tab.get_by_text("Further statistics of the curves").click()
-    table = tab.get_by_role("region", name="further statistics, deletion AUC").locator("table")
-    head = table.locator("th", has_text="steps until the flip")
+    tab.evaluate("document.querySelectorAll('details').forEach(one => one.open = true)")
+    table = tab.get_by_role("region", name="highest confidence").locator("table")
+    head = table.locator("th", has_text="within 25 %")
     for direction in ("ascending", "descending"):
         head.get_by_role("button").click()
         assert head.get_attribute("aria-sort") == direction
-        numbers = list(map(float, table.locator("td:last-child").all_inner_texts()))
+        cells = table.locator("td:nth-child(2)").all_inner_texts()
+        numbers = [float(cell.split()[0]) for cell in cells]
         assert numbers == sorted(numbers, reverse=direction == "descending")
         assert len(set(numbers)) == 3  # The two seeds of the random order share their row.
 
@@ -732,7 +733,7 @@ def test_the_plots_of_a_sweep_have_marks_and_name_their_cells(tab, wide_sweep_fo
 
 @pytest.mark.parametrize("tab", SIZES[3:], indirect=True)
 def test_a_wide_table_keeps_its_first_column_and_a_heatmap_is_dark(sweep_tab):
-    box = sweep_tab.locator("#cells-part .scroll")
+    box = sweep_tab.locator("#cells-part .scroll").first
     assert box.evaluate("x => (x.scrollLeft = 100, x.scrollLeft)") == 100
     assert box.locator("td").first.bounding_box()["x"] == box.bounding_box()["x"]
     sweep_tab.evaluate("document.querySelectorAll('details').forEach(one => one.open = true)")
