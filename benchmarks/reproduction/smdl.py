@@ -10,7 +10,8 @@ reports the highest probability of the true class while at most 25%, 50%, 75% or
 is visible. It also reports an insertion AUC. As in the authors' code, the hidden pixels are black
 for the four highest probabilities, and have the mean colour for the AUC.
 
-RISE and HSIC use the authors' numbers of samples, which are 4,000 and 500.
+HSIC uses the authors' 500 samples. RISE uses 4,000, as their code has done since its commit 4b4b230
+of April 2025. Before that commit, it used 500.
 
 The 10 x 10 cells are sorted by the heatmap's value at their centres, and four consecutive cells
 form a group. For the highest probabilities, the authors give a baseline 50 steps and SMDL one step

@@ -1,11 +1,15 @@
-"""The manual's commands for CUB and CelebA lead from the publishers' layouts to curves in W&B."""
+"""The page on the papers follows its own rule, and its commands for CUB and CelebA work."""
 
 import json
+import re
+from collections import Counter
 from importlib import import_module
 from pathlib import Path
 
 import pytest
 
+from benchmarks.reproduction.definitions import claim_direction
+from benchmarks.reproduction.summary import Interval, decide_verdict
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.curves.rows import CURVES
 from tests.docs.test_docs import DOCS, compose_settings, read_commands
@@ -72,3 +76,26 @@ def test_the_commands_log_the_curves_to_wandb(name, write_layout, labels, tmp_pa
     for objective in ("insertion", "deletion"):
         for method in (f"moxi_{objective}", "smdl", "gradcam", "random_0"):
             assert f"curve/{objective}/{method}/probability" in history
+
+
+@pytest.mark.parametrize(
+    ("claim", "table_follows", "position"),
+    [
+        ("It improves each baseline's insertion AUC.", "**Table 1**", 0),
+        ("It improves their deletion AUC.", "**Table 1**", 1),
+        ("It improves the insertion AUC on faces.", "### Face identities", 0),
+        ("It improves the deletion AUC on faces.", "### Face identities", 1),
+    ],
+)
+def test_the_summary_counts_the_verdicts_of_the_tables(claim, table_follows, position):
+    page = (DOCS / "papers.md").read_text()
+    table = re.search(r"(?:^\|.*\n)+", page.partition(table_follows)[2], re.MULTILINE)[0]
+    verdicts = Counter()
+    for line in table.splitlines()[2:]:
+        if ", ours" not in line:
+            changes = re.findall(r"(\S+) \[(\S+), (\S+)\] \| (\S+)", line)
+            *interval, published = map(float, changes[position])
+            verdicts[decide_verdict(Interval(*interval, n=30), claim_direction(published))] += 1
+    names = ("reproduced", "inconclusive", "not found")
+    counts = ", ".join(f"{verdicts[name]} {name}" for name in names if verdicts[name])
+    assert f"| {claim} | {counts} |" in page
