@@ -1,4 +1,13 @@
-"""Decode a mask, and tell its object from its background in the encodings that data sets use."""
+"""Decode a mask, and tell its object from its background in the encodings that data sets use.
+
+The object is every pixel that is not 0, except in these masks:
+
+- In a trimap of Oxford-IIIT Pet, it is the animal and its border.
+- In a black and white mask with JPEG noise, it is the values above a third of the highest value.
+- Among class indices, it leaves out the unlabelled regions (255) that span most of the image.
+- With a palette of grey levels that starts with white, it is what is not black.
+- On a transparent background, it is the pixels that are not transparent.
+"""
 
 from collections.abc import Collection
 from typing import Literal, NamedTuple

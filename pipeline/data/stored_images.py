@@ -2,7 +2,8 @@
 
 A run records its selection here, from the shards' indexes alone. An aggregation adds what only the
 samples themselves can tell, such as the attributes in a tar. It holds no lock, so a record may get
-lost, and readers then look for the image in its dataset.
+lost, and readers then look for the image in its dataset. A directory of an earlier release has no
+table, so it notices changed labels and images only once its run has been repeated.
 """
 
 import io

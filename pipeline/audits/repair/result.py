@@ -231,6 +231,18 @@ class RepairResult:
 
         A name ends in `before`, `after` or `change`. Add `_low` or `_high` to it for the bounds of
         the confidence interval. The counts of `mistakes` have names such as `mistakes/corrected`.
+
+        - `worst_group`: The lowest accuracy of the judged groups. Its bootstrap finds the worst
+          group anew in each draw.
+        - `group_mean`, `balanced_accuracy`: The accuracy if all judged groups, or all classes, were
+          equally frequent.
+        - `accuracy`, `accuracy_with_cue`, `accuracy_all`: The accuracy on unedited images without a
+          repaired cue, with it, and on all. Without labels, it is the agreement with the original
+          predictions.
+        - `recall/<class>`, or the ID of an error slice: The accuracy on these images.
+        - `field/<name>`: A rate of the target-domain images.
+        - `<ID>/<test>`, with `/control` and `/effect`: How often a finding's edited images and
+          their controls get its class, and the gap between these rates.
         """
         return {f"mistakes/{name}": float(count) for name, count in self.mistakes.items()} | {
             f"{measurement.name}/{column}{suffix}": value

@@ -19,7 +19,7 @@ class Effectiveness(Component):
 
     The term is sum_{i in S} min_{j in S, j != i} d(f_i, f_j). The vector f_i holds the model's
     features when only player i is visible, and d = arccos(cosine) / pi. A set with a single player
-    has the value 0.
+    has the value 0. The term grows with the set, so the preset `smdl` gives it a small weight.
     """
 
     component_id: ClassVar[str] = "pipeline.scores.terms.effectiveness.Effectiveness"

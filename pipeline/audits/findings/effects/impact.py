@@ -13,6 +13,7 @@ _COLUMNS = (
     *("of_mistakes", "examined_mistakes", "mistakes", "right_without", "right_with_control"),
     *("examined_misses", "misses", "right_restored", "right_restored_control", "cause_p"),
 )
+"""The columns of findings.parquet that hold the attributes of `Impact`, in the same order."""
 
 
 class Impact(NamedTuple):
