@@ -4,7 +4,8 @@ PYTHON ?= python$(VERSION)
 VENV ?= .venv
 BIN := $(VENV)/bin
 OUT ?= runs/quickstart
-TESTERS ?= 2
+# Many tests wait for other processes, so three testers keep two cores busy.
+TESTERS ?= 3
 PYTEST := OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n $(TESTERS) --no-loadscope-reorder
 PLAIN := not gpu and not slow and not browser
 # Containers set this variable, and each test process would then compile the project anew.

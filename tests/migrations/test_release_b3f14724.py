@@ -22,6 +22,7 @@ from tests.support.processes import ROOT
 
 MODEL = (*pets.SETTINGS, "model.weights=first.pth")
 CURVES = ("root/val", *MODEL, "players.grid=8", "dataset.limit=3", "dataset.seed=null")
+METHODS = "methods=[moxi_fast,gradcam,random_0]"  # The default of that release.
 PLUGINS = "plugins=[tests]"
 
 
@@ -55,7 +56,7 @@ def forbid_searches(monkeypatch):
 
 def test_searches_without_interactions_keep_their_rows():
     before = read_curves()
-    assert run_job_inline("run", *CURVES, "out=curves") == 0
+    assert run_job_inline("run", *CURVES, METHODS, "out=curves") == 0
     assert read_curves() == before
 
 
@@ -72,7 +73,7 @@ def test_another_masking_scores_the_stored_orders_and_gives_their_interactions(m
 @pytest.mark.thorough
 def test_a_recommendation_from_stored_rows_computes_nothing():
     before = read_curves()
-    same_rows = ("methods=[moxi_fast,gradcam,random_0]", "curve_maskings=[zero]")
+    same_rows = (METHODS, "curve_maskings=[zero]")
     assert run_job_inline("recommend", *CURVES, *same_rows, "out=curves") == 0
     assert read_curves() == before
 

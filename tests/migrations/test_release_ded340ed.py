@@ -21,9 +21,15 @@ from tests.support.releases import (
 )
 
 pytestmark = pytest.mark.usefixtures("one_thread")
+DEFAULT_METHODS = "methods=[moxi_fast,gradcam,random_0]"
 COMMANDS = {
     "recommended": (*NETWORK, "methods=[moxi_fast,mine.py:ours,random_0]", "metrics=[recommended]"),
-    "mixed": (*TIMM_NETWORK, "metrics=[regions,imputed]", "engine.precision=mixed"),
+    "mixed": (
+        *TIMM_NETWORK,
+        DEFAULT_METHODS,
+        "metrics=[regions,imputed]",
+        "engine.precision=mixed",
+    ),
     "sweep": ("-m", *NETWORK, "methods=[saliency]", "masking=zero,blur", "curve_points=3"),
 }
 CHECK = (*REEVALUATE, "baseline=recommended", "out=checks", "model.weights=pets.pth")

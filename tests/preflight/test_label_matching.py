@@ -212,10 +212,12 @@ def test_a_class_that_is_taken_for_a_similar_class_keeps_its_place_in_a_sorted_s
     assert read_fix(str(result.build_error())) == ["dataset.class_outputs=[0,217,482,701]"]
 
 
-def test_labels_without_any_relation_stop_unless_the_order_is_given(tmp_path):
+def test_unrelated_labels_put_the_order_in_doubt_or_else_the_weights(tmp_path):
     network, labels = build_network(), np.arange(40) + 900
-    assert check_numbers(tmp_path, network, labels, labels % 4).stops
-    assert not check_numbers(tmp_path, network, labels, labels % 4, class_outputs="label").stops
+    for settings, doubts_weights in (({}, False), ({"class_outputs": "label"}, True)):
+        result = check_numbers(tmp_path, network, labels, labels % 4, **settings)
+        assert result.stops
+        assert ("trained weights are loaded" in str(result.build_error())) == doubts_weights
 
 
 def test_the_first_classes_of_a_model_that_confuses_the_last_do_not_stop(tmp_path):

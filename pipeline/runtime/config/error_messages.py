@@ -89,7 +89,7 @@ def explain_unknown_setting(key: str, settings: Mapping[str, Any], plus: str = "
     same_ending = [name for name in _list_keys(settings) if name.endswith(f".{names[-1]}")]
     # `method` is a misspelling of `methods`, but `seed` is none of `sweep`.
     if same_ending and not is_similar:
-        shown_key, suggestion = key, f"Use {' or '.join(same_ending[:3])}."
+        shown_key, suggestion = key, f"Use {' or '.join(same_ending[:5])}."
     else:
         shown_key = f"{prefix}{unknown_name}"
         suggestion = suggest_names(unknown_name, valid_names) if is_similar or not owners else ""
