@@ -22,11 +22,14 @@ MASK_KINDS = ("mask", "masked")
 TABLE_KINDS = ("steps", "pairs")
 SIZES = ("stored", "input", "image")
 _USUAL_SIZES = {"order": "input", "overlay": "input", "mask": "image"}
-"""What the size `stored` stands for, if it has another name."""
+"""The size that the default `size=stored` selects for these kinds of map."""
 
 
 class Top(NamedTuple):
-    """How much of an order a mask holds. Without a count or a percentage, it ends at the flip."""
+    """The size of a mask, as a number of an order's first patches or a percentage of the area.
+
+    With neither, the mask has as many patches as are needed to restore or to lose the prediction.
+    """
 
     n_patches: int | None = None
     percent: float | None = None
@@ -47,19 +50,22 @@ class Top(NamedTuple):
         )
 
     @property
-    def is_flip(self) -> bool:
-        """Whether the mask holds the patches that decide the prediction."""
+    def ends_at_flip(self) -> bool:
+        """Whether the mask grows until the prediction changes, instead of having a fixed size."""
         return self == Top()
 
     def __str__(self) -> str:
         if self.percent is not None:
             return f"{self.percent:g}percent"
-        return "flip" if self.is_flip else f"top{self.n_patches}"
+        return "flip" if self.ends_at_flip else f"top{self.n_patches}"
 
 
 @dataclass(frozen=True, kw_only=True)
 class ExportOptions:
-    """What an export writes, with all defaults resolved. `top` is None unless it writes masks."""
+    """The validated settings of `export`, with their defaults filled in.
+
+    `top` is the size of the masks, and None for the other kinds of export.
+    """
 
     what: str
     format: str
@@ -98,7 +104,7 @@ class ExportOptions:
 
     @property
     def description(self) -> dict[str, str]:
-        """The settings that identify an export of maps, in the order of its default folder."""
+        """The settings that the index stores, so that two exports never mix in one folder."""
         top = {} if self.top is None else {"top": str(self.top)}
         return {"what": self.what, "format": self.format, **top, "size": self.size}
 

@@ -6,7 +6,10 @@ from typing import Any, ClassVar, NoReturn
 
 @dataclass(frozen=True, kw_only=True)
 class EarlierRobust:
-    """The settings and traits of that search, so that its rows never pass for those of today's."""
+    """Stands for the `moxi_robust` of release 0.6.0 when its stored rows are read.
+
+    It has that search's settings and its own `component_id`, so the two searches' rows stay apart.
+    """
 
     component_id: ClassVar[str] = "pipeline.attribution.methods.robust.Robust"
     explains = "log_odds"
@@ -29,5 +32,5 @@ class EarlierRobust:
         return (self.masking,)
 
     def explain(self, game: Any) -> NoReturn:
-        """Raise ValueError, because only the stored orders remain."""
+        """Raise ValueError, because this search has been removed and cannot compute new orders."""
         raise ValueError("moxi_robust has another search now. Repeat the run of these orders.")

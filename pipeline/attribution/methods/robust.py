@@ -98,7 +98,7 @@ class Robust(Component, place="moxi_robust"):
 
     @property
     def searched_maskings(self) -> tuple[str, ...]:
-        """Any blur also favours the search under the usual blur, so that curve is not unseen."""
+        """The presets whose curves count as optimised, because they resemble `masking`."""
         return ("blur",) if isinstance(self.masking, Blur) else ()
 
     def most_forwards(self, n_players: int) -> int:
@@ -134,7 +134,7 @@ class Robust(Component, place="moxi_robust"):
         return explanation
 
     def _count_splits(self, n_players: int) -> tuple[int, int]:
-        """Return the numbers of splits under the run's masking and under the second masking."""
+        """Count the random halvings of the players for the run's masking and for `masking`."""
         n_splits = max(2, round(self.samples * n_players))
         n_second = round(SECOND_MASKING_SHARE * n_splits)
         return n_splits - n_second, n_second

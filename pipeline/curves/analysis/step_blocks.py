@@ -60,7 +60,7 @@ def iter_step_blocks(rows: pa.Table) -> Iterator[StepBlock]:
                 own_nN = _read_lists(rows["own_value"], row_n)
             stored_nS = _read_lists(rows["interaction"], row_n)
             gains = split_step_gains(order_nS, objective, own_nN, stored_nS)
-        if n_points == _count_points(n_steps, n_players):
+        if n_points == _count_curve_points(n_steps, n_players):
             sign = 1 if objective == "insertion" else -1
             curve_gain_nS = sign * np.diff(_read_lists(rows["log_odds"], row_n))[:, :n_steps]
         yield StepBlock(row_n, n_players, order_nS, gains, curve_gain_nS)
@@ -83,7 +83,7 @@ def align_with_curves(rows: pa.Table, settings: Mapping[str, RowSettings]) -> pa
         to_float_array(pc.list_value_length(rows[name])) for name in ("order", "fraction")
     )
     has_curve_R = np.array(takes_players, bool)[kind_R] & np.asarray(rows["stride"].is_null())
-    has_curve_R &= n_points_R == _count_points(n_steps_R, to_float_array(rows["n_players"]))
+    has_curve_R &= n_points_R == _count_curve_points(n_steps_R, to_float_array(rows["n_players"]))
     # Own values belong to the method's order, and to the model on which it has run.
     has_gains_R = ~has_curve_R | np.asarray(rows["method_order"].is_null())
     has_gains_R &= np.asarray(rows["order_model"].is_null())
@@ -94,6 +94,6 @@ def align_with_curves(rows: pa.Table, settings: Mapping[str, RowSettings]) -> pa
     return pa.table({x: columns.get(x, rows[x]) for x in rows.column_names if x != "method_order"})
 
 
-def _count_points(n_steps: int | np.ndarray, n_players: int | np.ndarray) -> int | np.ndarray:
-    """Count the points of an order's curve. A last step takes all players that it leaves out."""
+def _count_curve_points(n_steps: int | np.ndarray, n_players: int | np.ndarray) -> int | np.ndarray:
+    """Count a curve's points: its start, each step, and its end if the order stops early."""
     return 1 + n_steps + (n_steps < n_players)

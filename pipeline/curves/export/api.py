@@ -9,7 +9,6 @@ from itertools import chain
 import numpy as np
 import pyarrow as pa
 
-from ...core.facts import TRANSFORM_KEY
 from ...core.storage import RunDir, RunView, Storage, open_rows
 from ...data.run_images import check_images
 from ...errors import UsageError
@@ -123,14 +122,13 @@ def maps(
     options = ExportOptions.resolve(what, "npy" if what in MASK_KINDS else None, size, top)
     if what in TABLE_KINDS:
         raise UsageError(f"what={what}: This is a table. Use `load_comparison(out).{what}`.")
-    selection = _select_unchanged_rows(open_rows(out, CURVES, rows), options, only, plugins)
+    selection = _select_checked_rows(open_rows(out, CURVES, rows), options, only, plugins)
     return _iter_maps(_create_renderer(selection, options, plugins))
 
 
 def read_table(what: str, rows: RunDir, run: RunDir, plugins: Sequence[str]) -> pa.Table:
     """Return the table `steps` or `pairs` of some rows, whose images are those of `run`."""
     selection = select_rows(rows, what, plugins=plugins)
-    _warn_of_own_transform(selection)
     finder = BoxFinder(selection, RowImages(run, plugins), DEFAULT_WORKERS)
     batches = tables.iter_batches(what, selection, finder, lambda n_finished: None)
     schema = tables.SCHEMAS[what]
@@ -182,7 +180,7 @@ def export(
     """
     options = ExportOptions.resolve(what, format, size, top)
     run = open_rows(out, CURVES, rows)
-    selection = _select_unchanged_rows(run, options, only, plugins)
+    selection = _select_checked_rows(run, options, only, plugins)
     with progress(selection.n_maps) as report_progress:
         write = _write_table if what in TABLE_KINDS else _write_maps
         return write(selection, options, to, workers, plugins, report_progress)
@@ -252,27 +250,18 @@ def _write_table(
     )
 
 
-def _select_unchanged_rows(
+def _select_checked_rows(
     run: RunDir, options: ExportOptions, only: Sequence[str], plugins: Sequence[str]
 ) -> RowSelection:
-    """Select the rows of an export, or raise `UsageError` if their images have changed."""
+    """Select the rows of an export, or raise `UsageError` if their images cannot serve it."""
     selection = select_rows(run, options.what, only, plugins)
     check_images(run, selection.images, plugins)
-    if options.size == "image" or options.what in TABLE_KINDS:
-        _warn_of_own_transform(selection)
-    return selection
-
-
-def _warn_of_own_transform(selection: RowSelection) -> None:
-    """Say so if the run has never seen the original images, in which boxes and masks should lie."""
-    fingerprints = {group["fingerprint"] for group in selection.groups}
-    if any(
-        TRANSFORM_KEY in x.model_facts for x in selection.run.read_stored_settings(fingerprints)
-    ):
-        logger.warning(
-            "The run has only the results of your transform, so boxes and masks lie in these, and "
-            "not in the original images."
+    if options.size == "image" and options.what not in TABLE_KINDS and selection.find_transformed():
+        raise UsageError(
+            f"what={options.what}: The run has only the results of your transform, so its maps "
+            "cannot be laid over the original images. Add size=input for maps over those results."
         )
+    return selection
 
 
 def _create_renderer(

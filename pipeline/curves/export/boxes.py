@@ -23,7 +23,7 @@ logger = logging.getLogger(__name__)
 
 BOX_COLUMNS: list[str] = ["fingerprint", "shard", "key", "n_players", "regions"]
 UNKNOWN = -1
-"""It replaces all numbers of an image that cannot be read."""
+"""The value of all coordinates and sizes if the original image is not available."""
 Size = tuple[int, int]
 
 
@@ -49,6 +49,7 @@ class BoxFinder:
         self._images = images
         self._threads = threads
         self._sizes: dict[str, dict[tuple[str, str], Size]] = {}
+        self._transformed = selection.find_transformed()
         self._unreadable: set[tuple[str, str]] = set()
 
     def find_boxes(self, rows: pa.Table) -> RowBoxes:
@@ -64,19 +65,23 @@ class BoxFinder:
             sizes[fingerprint] = self._read_sizes(fingerprint)
             with suppress(UsageError):  # The class of the players may not be imported.
                 if (regions_hw := self._images.get_fixed_regions(fingerprint)) is not None:
-                    fixed_boxes[fingerprint] = _bound_regions(regions_hw)
+                    fixed_boxes[fingerprint] = _compute_bounding_boxes(regions_hw)
 
         def locate(row: Mapping[str, Any]) -> tuple[np.ndarray, Size]:
             fingerprint, name = row["fingerprint"], (row["shard"], row["key"])
-            if size := sizes[fingerprint].get(name):
+            has_original = fingerprint not in self._transformed
+            if has_original and (size := sizes[fingerprint].get(name)):
                 with suppress(UsageError, ValueError, OSError):
                     box_N4 = fixed_boxes.get(fingerprint)
                     if box_N4 is None or row["regions"] is not None:
-                        box_N4 = _bound_regions(self._images.get_regions(row, ImageCache()))
+                        box_N4 = _compute_bounding_boxes(
+                            self._images.get_regions(row, ImageCache())
+                        )
                     preprocessing = self._images.settings[fingerprint].preprocessing
                     if len(box_N4) == row["n_players"]:
                         return project_boxes(box_N4, preprocessing, size), size
-            self._unreadable.add(name)
+            if has_original:
+                self._unreadable.add(name)
             return np.full((row["n_players"], 4), UNKNOWN), (UNKNOWN, UNKNOWN)
 
         is_quick = len(fixed_boxes) == len(sizes)
@@ -120,7 +125,7 @@ class BoxFinder:
         return sizes
 
 
-def _bound_regions(regions_hw: np.ndarray) -> np.ndarray:
+def _compute_bounding_boxes(regions_hw: np.ndarray) -> np.ndarray:
     """Return the left, top, right and bottom (N, 4) of each player in the model's input."""
     empty = slice(0, 0), slice(0, 0)
     slices = (own or empty for own in find_objects(regions_hw.astype(np.int32) + 1))

@@ -46,7 +46,9 @@ class MaskRenderer(Renderer):
         self._top = options.top or Top()
         self._maskings: dict[tuple[str, str], PixelMasking] = {}
         self.n_undecided = 0
-        if self._top.is_flip and not any(map(selection.results.has_step_curve, selection.groups)):
+        if self._top.ends_at_flip and not any(
+            map(selection.results.has_step_curve, selection.groups)
+        ):
             raise UsageError(
                 "top=flip: The run has no curve over patches that shows where the prediction "
                 "flips. Repeat it with regions among its metrics, or give a size such as top=4."
@@ -77,7 +79,7 @@ class MaskRenderer(Renderer):
             for row in rows:
                 row |= results.names[row["fingerprint"], row["objective"]]
                 row |= results.name_classes(row["fingerprint"], *map(row.get, CLASS_COLUMNS))
-                if self._top.is_flip and row["status"] == "ok" and row["flip"] is None:
+                if self._top.ends_at_flip and row["status"] == "ok" and row["flip"] is None:
                     row["status"] = "undecided"
                     self.n_undecided += 1
             yield rows

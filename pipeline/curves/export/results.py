@@ -1,4 +1,4 @@
-"""Describe the results of a run, each of which is the rows of one fingerprint, for an export."""
+"""Look up the settings, method names and class names of the rows that are exported."""
 
 from collections.abc import Sequence
 from functools import cached_property

@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 from ...analysis.statistics import IMAGE_COLUMNS
 from ...attribution.methods.banzhaf_pairs import BanzhafPairs
 from ...core.components import suggest_names
+from ...core.facts import TRANSFORM_KEY
 from ...core.storage import RunDir
 from ...core.storage.parts import find_distinct_rows
 from ...errors import RunError, UsageError
@@ -60,6 +61,15 @@ class RowSelection:
             IMAGE_COLUMNS, lambda _, table: find_distinct_rows(table, IMAGE_COLUMNS)[0]
         )
         return list(dict.fromkeys(chain.from_iterable(by_part)))
+
+    def find_transformed(self) -> set[str]:
+        """Return the fingerprints of rows whose stored images are a custom transform's results."""
+        return {
+            fingerprint
+            for fingerprint in {group["fingerprint"] for group in self.groups}
+            for stored in self.run.read_stored_settings({fingerprint})
+            if TRANSFORM_KEY in stored.model_facts
+        }
 
     def iter_images(
         self, columns: Sequence[str], prepare: Callable[[pa.Table], pa.Table]
@@ -131,7 +141,11 @@ def select_rows(
 
     folders = _choose_folders(run, what, groups, results)
     folder_index_R = _number_folders(folders, groups, only)[group_index_R]
-    rank_G = _rank_curves(what, groups, results) if what in MASK_KINDS else np.arange(len(groups))
+    rank_G = (
+        _rank_metrics_for_masks(what, groups, results)
+        if what in MASK_KINDS
+        else np.arange(len(groups))
+    )
     selected_R = _mark_preferred_rows(folder_index_R, image_hash_R, is_ok_R, rank_G[group_index_R])
     selected_R &= folder_index_R != NOT_EXPORTED
     if what == "pairs":  # Such rows have the pairs of the model on which their order was found.
@@ -220,8 +234,11 @@ def _choose_folders(
     )
 
 
-def _rank_curves(what: str, groups: Sequence[Row], results: StoredResults) -> np.ndarray:
-    """Rank the groups by how well their curves describe a mask. The best group has rank 0."""
+def _rank_metrics_for_masks(what: str, groups: Sequence[Row], results: StoredResults) -> np.ndarray:
+    """Rank the metrics that have scored an order, to choose the one whose curve a mask quotes.
+
+    Rank 0 is best: a whole curve with one point for each patch, whose masking a file can show.
+    """
 
     def list_drawbacks(group: Row) -> tuple[bool, ...]:
         metric = results.settings[group["fingerprint"]].metric

@@ -33,35 +33,37 @@ BYTES_PER_FILE = 100_000_000
 SIDES = ("left", "top", "right", "bottom")
 
 
-def _declare(column_type: pa.DataType, *names: str) -> list[pa.Field]:
+def _build_fields(column_type: pa.DataType, *names: str) -> list[pa.Field]:
     return [pa.field(name, column_type) for name in names]
 
 
 _IMAGE_AND_SETUP = [
-    *_declare(pa.int32(), "image_width", "image_height"),
-    *_declare(pa.string(), "class_name", "target_name"),
-    *_declare(pa.int32(), *CLASS_COLUMNS),
-    *_declare(pa.string(), "dataset", "shard", "fingerprint", "variant", "model", "players"),
-    *_declare(pa.string(), "masking"),
+    *_build_fields(pa.int32(), "image_width", "image_height"),
+    *_build_fields(pa.string(), "class_name", "target_name"),
+    *_build_fields(pa.int32(), *CLASS_COLUMNS),
+    *_build_fields(pa.string(), "dataset", "shard", "fingerprint", "variant", "model", "players"),
+    *_build_fields(pa.string(), "masking"),
 ]
 SCHEMAS = {
     "steps": pa.schema(
         [
-            *_declare(pa.string(), "key", "method", "metric", "objective"),
-            *_declare(pa.int32(), "step", "patch"),
-            *_declare(pa.float32(), "probability", "gain", "own_value", "interaction"),
-            *_declare(pa.int32(), *(f"box_{side}" for side in SIDES)),
+            *_build_fields(pa.string(), "key", "method", "metric", "objective"),
+            *_build_fields(pa.int32(), "step", "patch"),
+            *_build_fields(pa.float32(), "probability", "gain", "own_value", "interaction"),
+            *_build_fields(pa.int32(), *(f"box_{side}" for side in SIDES)),
             *_IMAGE_AND_SETUP,
-            *_declare(pa.string(), "curve_masking"),
+            *_build_fields(pa.string(), "curve_masking"),
         ]
     ),
     "pairs": pa.schema(
         [
-            *_declare(pa.string(), "key", "method", "objective"),
-            *_declare(pa.int32(), "first_patch", "second_patch"),
-            *_declare(pa.float32(), "interaction", "low", "high"),
-            *_declare(pa.bool_(), "confirmed"),
-            *_declare(pa.int32(), *(f"{x}_{side}" for x in ("first", "second") for side in SIDES)),
+            *_build_fields(pa.string(), "key", "method", "objective"),
+            *_build_fields(pa.int32(), "first_patch", "second_patch"),
+            *_build_fields(pa.float32(), "interaction", "low", "high"),
+            *_build_fields(pa.bool_(), "confirmed"),
+            *_build_fields(
+                pa.int32(), *(f"{x}_{side}" for x in ("first", "second") for side in SIDES)
+            ),
             *_IMAGE_AND_SETUP,
         ]
     ),
@@ -199,10 +201,12 @@ def _look_up_boxes(
 ) -> dict[str, pa.Array]:
     index = pa.array(boxes.start_R[row_X] + patch_X)
     sides = zip(SIDES, boxes.box_B4.T, strict=True)
-    return {f"{prefix}_{side}": _hide_unknown(side_B).take(index) for side, side_B in sides}
+    return {
+        f"{prefix}_{side}": _convert_unknown_to_null(side_B).take(index) for side, side_B in sides
+    }
 
 
-def _hide_unknown(values: np.ndarray) -> pa.Array:
+def _convert_unknown_to_null(values: np.ndarray) -> pa.Array:
     return pa.array(values, mask=values == UNKNOWN)
 
 
@@ -212,7 +216,7 @@ def _repeat_row_columns(
     """Return the columns that are equal for all steps or pairs of a stored row."""
     stored = ("dataset", "shard", "key", "fingerprint", *CLASS_COLUMNS)
     columns = {name: rows[name].combine_chunks() for name in stored}
-    columns["image_height"], columns["image_width"] = map(_hide_unknown, boxes.size_R2.T)
+    columns["image_height"], columns["image_width"] = map(_convert_unknown_to_null, boxes.size_R2.T)
 
     def describe_group(fingerprint: str, objective: str) -> Mapping[str, Any]:
         shown = selection.folders[fingerprint, objective].objective

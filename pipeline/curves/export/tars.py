@@ -25,7 +25,10 @@ Sample = tuple[IndexEntry, dict[str, bytes]]
 
 
 class TarWriter:
-    """Replaces the tars of an export, because a tar cannot be updated. It counts as `MapWriter`."""
+    """Writes masks or masked images as WebDataset tars, with the same counters as `MapWriter`.
+
+    A tar cannot be updated, so all tars of an earlier export are replaced.
+    """
 
     n_existing = 0
 

@@ -178,7 +178,7 @@ def build_progress_record(status: Status, estimator: RateEstimator, state: str) 
 
 
 class LoggedProgress(NamedTuple):
-    """A line of progress in a log.
+    """The finished images and the remaining time, as parsed from a job's log.
 
     Attributes:
         count_text: Text such as "Evaluation: 3/8 images".

@@ -437,7 +437,7 @@ def test_masks_that_the_rows_cannot_give_are_refused(tmp_path):
     assert rows and all(x.n_patches == 1 and np.isnan(x.probability) for x in rows)
 
 
-def test_the_masks_of_another_transform_lie_in_its_results(tmp_path, caplog):
+def test_nothing_is_placed_in_original_images_that_a_transform_has_hidden(tmp_path, caplog):
     flipping = transforms.Compose([ImageOps.mirror, TRANSFORM])
     data = [(open_photo(key), 0) for key in ("wide", "tall")]
     settings = ["players.grid=3", "report=false", "tracking=disabled", "label_check=skip"]
@@ -451,8 +451,12 @@ def test_the_masks_of_another_transform_lie_in_its_results(tmp_path, caplog):
         workers=0,
         settings=settings,
     )
-    assert set(result.steps["image_width"].to_pylist()) == {SIDE}
-    assert "only the results of your transform" in caplog.text
+    steps = result.steps
+    assert steps["box_left"].null_count == steps["image_width"].null_count == len(steps) > 0
+    assert "boxes are null" not in caplog.text
+    with pytest.raises(UsageError, match="Add size=input"):
+        export(str(tmp_path), "mask", top=4)
+    assert export(str(tmp_path), "mask", top=4, size="input").maps == 4
     masked = export(str(tmp_path), "masked", top=4)
     for row in read_index(masked):
         image_CHW = NORMALISE(Image.open(f"{masked.to}/{row.path}"))
