@@ -9,7 +9,7 @@ ROAD's imputation, and under a donor, which is an image of another class. Each c
 at 11 of its points, unless you add `--all-steps`. The command prints a Markdown table, and computes
 only the rows that are missing. It uses a GPU if there is one, always in fp32.
 
-LIME and ShapBPT get the 300 forward passes that `moxi_robust` may take for 49 patches. That number
+LIME and ShapBPT get the 350 forward passes that `moxi_robust` may take for 49 patches. That number
 includes the search's curves and own values, whereas the curves of these rivals are free.
 
 `--methods` takes presets, `shap_bpt`, and the import paths of classes. This adds the search of
@@ -54,7 +54,7 @@ from pixel_quorum.models import Model
 REFERENCE = "moxi_robust"
 UNSEEN_MASKINGS = {"imputation": LinearImputation(), "donor": Donors(count=1)}
 N_DONORS = 32
-N_FORWARDS = 300
+N_FORWARDS = 350
 COMMON_METHODS = ("moxi_fast", "lime", "shap_bpt", "gradcam")
 CNN_METHODS = ("gradcam_pp", "layercam", "fullgrad", "lrp")
 TRANSFORMER_METHODS = ("libra_fullgrad_plus", "chefer", "tokentm", "legrad")

@@ -52,7 +52,7 @@ def test_an_additive_game_is_ordered_by_its_weights_and_the_path_follows_the_ord
     assert n_evaluated <= Robust().most_forwards(n_players)
 
 
-def test_49_players_take_at_most_300_passes_with_their_curves_and_own_values():
+def test_49_players_take_at_most_350_passes_with_their_curves_and_own_values():
     seen = set()
 
     def value(visible_CN):
@@ -60,7 +60,7 @@ def test_49_players_take_at_most_300_passes_with_their_curves_and_own_values():
         return add_up(np.arange(49))(visible_CN).sin()
 
     _, n_evaluated = search(Robust(), value, add_up(np.arange(49)), 49)
-    assert 290 <= n_evaluated <= Robust().most_forwards(49) <= 300
+    assert 340 <= n_evaluated <= Robust().most_forwards(49) <= 350
     alone_NN = np.eye(49, dtype=bool)
     assert seen >= set(map(tuple, np.vstack([alone_NN, ~alone_NN]).tolist()))
 
