@@ -29,7 +29,7 @@ from ..runtime.run.errors import translate_write_errors
 from ..studies.base.work.reference import Reference
 from .borrowing import use_pytorch_defaults
 from .commands import as_list, check_settings, format_list, read_setting, run_command
-from .dataset_folders import settle_dataset
+from .dataset_folders import LIST_NAME, settle_dataset
 from .dataset_items import find_attribute
 from .dataset_objects import StoredDataset, store_dataset
 from .dataset_paths import prepare_paths
@@ -120,7 +120,7 @@ def build_command(
     arguments += _prepare_class_names(class_names or stored.class_names, run)
     if SAVED_MODULE_ARGUMENT in arguments and (plugins := read_setting(settings, "plugins")):
         settings.append(format_list("plugins", [*as_list(plugins), PROGRAM_PLUGIN]))
-    arguments = [*stored.arguments, *arguments, f"out={os.fspath(out)}", *settings]
+    arguments = [*stored.paths, *stored.settings, *arguments, f"out={os.fspath(out)}", *settings]
     transform = transform or find_attribute(dataset, "transform")
     return PreparedCommand(arguments, run, stored, transform, reference)
 
@@ -164,9 +164,10 @@ def _prepare_dataset(
             stored = prepare_paths(paths, transform, settings, get_directory)
         else:
             stored = StoredDataset(paths)
-        if stored.arguments == paths:
+        if stored.name is None:
             return stored
-        return stored.relocate(settle_dataset(get_directory(), stored.image_root))
+        folder = settle_dataset(get_directory(), stored.image_root)
+        return replace(stored, paths=[str(folder / LIST_NAME)], name=folder.name)
     finally:
         if run.is_local:
             shutil.rmtree(get_directory(), ignore_errors=True)

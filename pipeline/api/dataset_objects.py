@@ -45,9 +45,12 @@ from .transforms import Transform, apply_transform
 
 @dataclass(frozen=True)
 class StoredDataset:
-    """A data set in the form of a command's arguments.
+    """A data set in the form in which a command reads it.
 
     Attributes:
+        paths: The caller's own paths, or the path of the list that was written.
+        name: The name of the data set, if it is such a list.
+        box_settings: The settings with which the boxes of that list are read.
         data_config: The preprocessing that gives the inputs which the caller's code gives. It is
             None if the images are raw and there is no transform.
         class_names: The names by label, if the data set has any.
@@ -59,9 +62,11 @@ class StoredDataset:
         image_sizes: The heights and widths of the images before the caller's transform, if known.
     """
 
-    arguments: list[str]
+    paths: Sequence[str]
     data_config: DataConfig | None = None
-    class_names: Sequence[str] = field(default=())
+    name: str | None = None
+    box_settings: Sequence[str] = ()
+    class_names: Sequence[str] = ()
     is_transformed: bool = False
     applied_settings: Sequence[str] = ()
     image_root: str | None = None
@@ -69,10 +74,13 @@ class StoredDataset:
     palette: Palette | None = None
     image_sizes: Collection[tuple[int, int]] = ()
 
-    def relocate(self, folder: Path) -> StoredDataset:
-        """Return this data set after its list has been moved to a folder, which also names it."""
-        _, _, *others = self.arguments
-        return replace(self, arguments=[*_format_list_arguments(folder, folder.name), *others])
+    @property
+    def settings(self) -> list[str]:
+        """The arguments that tell a command how to read `paths`."""
+        settings = [f"dataset.name={self.name}"] if self.name else []
+        if self.image_root:  # The loader of `ImageFolder` does not turn images upright.
+            settings += [f"dataset.image_root={self.image_root}", "dataset.exif=false"]
+        return [*settings, *self.box_settings]
 
 
 def store_dataset(
@@ -102,10 +110,9 @@ def store_dataset(
         if is_plain and _can_be_read_in_place(folder, transform, config):
             records = _list_files(folder, partial(os.path.relpath, start=folder.root))
             stored = write_list(WrittenFiles(records, config), class_names, directory)
-            # The loader of `ImageFolder` does not turn images upright.
-            root = os.path.abspath(folder.root)
-            stored.arguments.extend([f"dataset.image_root={root}", "dataset.exif=false"])
-            return replace(stored, image_root=root, own_inputs=_load_inputs(folder, transform))
+            images = _load_first_images(folder) if transform else ()
+            own_inputs = {position: apply_transform(transform, x) for position, x in images}
+            return replace(stored, image_root=os.path.abspath(folder.root), own_inputs=own_inputs)
         transform = folder.transform = transform and partial(apply_transform, transform)
         dataset = folder
     with _open_passes(dataset) as read_items:
@@ -141,7 +148,7 @@ def store_training_set(dataset: Any, directory: Path) -> str:
             files = InputWriter(
                 read_items=passes, directory=directory, own_transform=transform
             ).write()
-    return write_list(files, read_class_names(dataset), directory).arguments[0]
+    return write_list(files, read_class_names(dataset), directory).paths[0]
 
 
 def write_list(files: WrittenFiles, class_names: Sequence[str], directory: Path) -> StoredDataset:
@@ -155,17 +162,14 @@ def write_list(files: WrittenFiles, class_names: Sequence[str], directory: Path)
     directory.mkdir(parents=True, exist_ok=True)
     write_atomically(str(directory / LIST_NAME), format_csv(columns, files.records).encode())
     return StoredDataset(
-        _format_list_arguments(directory, FIRST_NAME),
+        [str(directory / LIST_NAME)],
         files.data_config,
-        class_names,
-        files.are_transformed,
+        name=FIRST_NAME,
+        class_names=class_names,
+        is_transformed=files.are_transformed,
         palette=files.palette,
         image_sizes=files.image_sizes,
     )
-
-
-def _format_list_arguments(directory: Path, name: str) -> list[str]:
-    return [str(directory / LIST_NAME), f"dataset.name={name}"]
 
 
 def _combine_transforms(folder: ImageFolder, transform: Transform | None) -> Transform | None:
@@ -194,11 +198,6 @@ def _load_first_images(folder: ImageFolder) -> Iterator[tuple[int, Any]]:
     for position, (path, _) in enumerate(folder.samples[:N_OWN_INPUTS]):
         with suppress(OSError):
             yield position, folder.loader(path)
-
-
-def _load_inputs(folder: ImageFolder, transform: Transform | None) -> dict[int, Tensor]:
-    images = _load_first_images(folder) if transform else ()
-    return {position: apply_transform(transform, image) for position, image in images}
 
 
 def _check_is_one_split(dataset: Any) -> None:

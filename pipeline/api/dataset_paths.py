@@ -61,16 +61,13 @@ def write_paths(
         read_items = partial(_iterate_items, data)
         writer = InputWriter(read_items=read_items, directory=directory, transform=transform)
         files = writer.write()
-        has_boxes = files.are_transformed and read_setting(settings, "dataset.boxes") not in (
-            None,
-            "none",
-        )
-        if has_boxes:
+        boxes = read_setting(settings, "dataset.boxes") if files.are_transformed else None
+        if has_boxes := boxes not in (None, "none"):
             for record, columns in zip(files.records, move_boxes(data, transform), strict=True):
                 record |= columns
         stored = write_list(files, data.names() or [], directory)
-        stored.arguments.extend(MOVED_BOX_SETTINGS if has_boxes else ())
-        return replace(stored, own_inputs=writer.compute_own_inputs())
+        box_settings = MOVED_BOX_SETTINGS if has_boxes else ()
+        return replace(stored, box_settings=box_settings, own_inputs=writer.compute_own_inputs())
 
 
 def select_dataset_settings(settings: Sequence[str]) -> list[str]:

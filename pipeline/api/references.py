@@ -117,11 +117,10 @@ def _read_samples(
     A data set that cannot be opened yields none, because the command explains that better, or can
     open it with the model's classes or with a plugin.
     """
-    own_settings = select_dataset_settings([*stored.arguments, *settings])
-    paths = [argument for argument in stored.arguments if argument not in own_settings]
+    own_settings = [*stored.settings, *select_dataset_settings(settings)]
     # The command prints the warnings about the data. With a handler, Python does not repeat them.
-    with allow_pipes(paths), suppress(UsageError), collect_warnings("pixel_quorum.data"):
-        data = open_dataset(paths, own_settings)
+    with allow_pipes(stored.paths), suppress(UsageError), collect_warnings("pixel_quorum.data"):
+        data = open_dataset(stored.paths, own_settings)
         for position, ref in enumerate(islice(data.index(), max(positions) + 1)):
             if position in positions:
                 with suppress(ValueError):

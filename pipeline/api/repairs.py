@@ -165,7 +165,7 @@ def _prepare_field(
             )
     if stored.data_config is None:
         check_raw_images_will_do(source)
-    return stored.arguments[0]
+    return stored.paths[0]
 
 
 def _get_id(finding: Any) -> str:

@@ -78,8 +78,8 @@ DATASETS = {
 def test_a_stored_data_set_gives_the_inputs_and_labels_of_the_object(kind, folder, tmp_path):
     dataset, transform = DATASETS[kind](folder)
     stored = store_dataset(dataset, transform, tmp_path)
-    root = folder if any("image_root" in argument for argument in stored.arguments) else tmp_path
-    data = Images(path=stored.arguments[0], name="images", image_root=str(root))
+    root = folder if stored.image_root else tmp_path
+    data = Images(path=stored.paths[0], name="images", image_root=str(root))
     samples = [data.read(ref) for ref in data.index()]
     for sample, item in zip(samples, dataset, strict=True):
         image, label = item.values() if isinstance(item, dict) else item
@@ -91,7 +91,7 @@ def test_a_stored_data_set_gives_the_inputs_and_labels_of_the_object(kind, folde
 
 def test_further_values_of_an_item_become_columns(folder, tmp_path):
     rows = [{"image": image, "label": label, "site": "a"} for image, label in ImageFolder(folder)]
-    data = Images(path=store_dataset(rows, None, tmp_path).arguments[0], name="images")
+    data = Images(path=store_dataset(rows, None, tmp_path).paths[0], name="images")
     record = json.loads(data.read(next(data.index()), ["json"]).members["json"])
     assert record["attributes"] == {"site": "a"}
 

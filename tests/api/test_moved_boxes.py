@@ -33,7 +33,7 @@ def move(step, directory):
         [f"dataset.boxes={directory / 'boxes.csv'}"],
         lambda: directory / "inputs",
     )
-    data = open_dataset(stored.arguments[:1], stored.arguments[1:])
+    data = open_dataset(stored.paths, stored.settings)
     return [read_labelled_boxes(data.read(ref, ["json"])) for ref in data.index()]
 
 

@@ -42,8 +42,7 @@ def folder(tmp_path):
 
 
 def read_samples(stored: StoredDataset) -> list:
-    root = dict(word.split("=") for word in stored.arguments[1:]).get("dataset.image_root")
-    data = Images(path=stored.arguments[0], name="images", image_root=root)
+    data = Images(path=stored.paths[0], name="images", image_root=stored.image_root)
     return [data.read(ref, ["json"]) for ref in data.index()]
 
 
