@@ -17,7 +17,8 @@ import pyarrow.parquet as pq
 
 from . import parts
 from .directory import RunDir
-from .footers import find_owners, list_fingerprints, split_footer
+from .footers import split_footer
+from .provenance import find_owners, list_fingerprints
 from .replacement import recover_rewrite, remove_rows_from_part, replace_parts
 
 

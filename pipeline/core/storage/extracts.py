@@ -9,7 +9,7 @@ import pyarrow as pa
 
 from . import parts
 from .directory import RunDir
-from .footers import select_provenances
+from .provenance import select_provenances
 
 
 def copy_rows(source: RunDir, fingerprints: Collection[str], destination: RunDir) -> None:

@@ -21,8 +21,8 @@ from ...migrations import ranked_orders, sampled_curves, version2
 from ...migrations.provenance import upgrade_provenance
 from ..system.credentials import list_secret_values, redact_secrets
 from ..system.error_messages import format_one_line
-from .footers import OTHERS_KEY, build_footer, select_provenances, split_footer
-from .provenance import StoredSettings
+from .footers import OTHERS_KEY, build_footer, split_footer
+from .provenance import StoredSettings, select_provenances
 
 METADATA_KEY = b"pixel_quorum"
 MIN_ROWS_PER_GROUP = 128

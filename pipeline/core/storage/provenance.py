@@ -1,13 +1,14 @@
 """The record that is stored with each Parquet file of rows, and says what produced them."""
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, NotRequired, Self, TypedDict
 
 from ...migrations.provenance import describe_corrections
 from ..components.options import read_options
+from ..components.user_code.versions import names_user_code
 from ..facts import GIVEN, Fact, Source, decode_facts, describe_input, encode_facts
 from ..system.share_links import note_links
 
@@ -213,6 +214,35 @@ def keep_distinct_settings(stored_settings: Iterable[StoredSettings]) -> list[St
 def choose_most_complete(stored_settings: Sequence[StoredSettings]) -> StoredSettings:
     """Of the metadata of one model, return the last one that has the most entries."""
     return max(reversed(stored_settings), key=lambda stored: len(stored.provenance))
+
+
+def list_fingerprints(provenance: Mapping[str, Any]) -> set[str]:
+    """Return the fingerprints of the rows that a provenance describes."""
+    return set(_get_fingerprints(provenance).values())
+
+
+def find_owners(provenances: Sequence[Mapping[str, Any]]) -> dict[str, str]:
+    """Map each fingerprint to the name of its method if that is the user's code, or else to ""."""
+    owners = {}
+    for provenance in provenances:
+        methods = _get_mapping(_get_mapping(provenance, "config"), "methods")
+        for name, fingerprint in _get_fingerprints(provenance).items():
+            owners[fingerprint] = name if names_user_code(methods.get(name)) else ""
+    return owners
+
+
+def select_provenances(
+    provenances: Sequence[Mapping[str, Any]], fingerprints: Collection[str]
+) -> Sequence[Mapping[str, Any]]:
+    """Keep the provenances that list any of the fingerprints, or all if none of them does."""
+    listing = [x for x in provenances if not list_fingerprints(x).isdisjoint(fingerprints)]
+    return listing or provenances
+
+
+def _get_fingerprints(provenance: Mapping[str, Any]) -> dict[str, str]:
+    """Return the fingerprint of each method. A damaged entry lists none."""
+    entries = _get_mapping(provenance, "fingerprints").items()
+    return {name: fingerprint for name, fingerprint in entries if isinstance(fingerprint, str)}
 
 
 def _get_mapping(entries: Mapping[str, Any], name: str) -> Mapping[str, Any]:

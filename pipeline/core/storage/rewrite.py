@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 
 from . import parts
 from .directory import RunDir
-from .footers import list_fingerprints
+from .provenance import list_fingerprints
 from .replacement import recover_rewrite, remove_rows_from_part, replace_parts
 
 

@@ -34,8 +34,8 @@ from ..system.retry import call_with_retries
 from . import parts
 from .directory import READ_THREADS, RunDir
 from .extracts import extract_rows
-from .footers import find_owners
 from .parts import METADATA_KEY
+from .provenance import find_owners
 
 _STAGED_FILE_NAME = re.compile(r"(\d{6})\.(claim|parquet)")
 

@@ -20,7 +20,7 @@ from ..components.user_code.functions import CODE_FOLDER
 from . import parts
 from .directory import RunDir
 from .extracts import extract_rows, name_methods
-from .footers import list_fingerprints
+from .provenance import list_fingerprints
 from .replacement import recover_rewrite, replace_parts
 from .scope import RunView
 

@@ -15,7 +15,8 @@ import pyarrow as pa
 from ...migrations.version2 import name_staged_parts
 from . import parts, staging
 from .directory import RunDir
-from .footers import build_footer, select_provenances
+from .footers import build_footer
+from .provenance import select_provenances
 from .replacement import REWRITE_PLAN_FILE, recover_rewrite
 from .staging import FencedError
 
