@@ -5,8 +5,9 @@ further inputs has an entry `<name>=<hash>` for each, as in `3f2a9c0d11e7b645 js
 """
 
 import hashlib
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
+from typing import NamedTuple
 
 from .samples import Sample
 
@@ -35,13 +36,28 @@ CLASS_NAME_INPUTS = (CLASSES_INPUT, METRIC_BOXES_INPUT, ANSWER_BOXES_INPUT)
 """The inputs whose hash is that of the model's class names."""
 
 
-def add_inputs(sample: Sample, inputs: Mapping[str, bytes]) -> Sample:
+class RecordedInput(NamedTuple):
+    """One entry of the column, which `str` spells as it is stored.
+
+    Attributes:
+        reading: A suffix such as `.2`, if earlier releases have read the same bytes differently.
+    """
+
+    name: str
+    hash: str
+    reading: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.name}={self.hash}{self.reading}".removeprefix("=")
+
+
+def add_inputs(sample: Sample, inputs: Mapping[str, bytes], reading: str = "") -> Sample:
     """Record further inputs in the content of a sample.
 
     An input that is a member of the sample is named by its extension.
     """
-    entries = [f"{name}={hash_input(value)}" for name, value in inputs.items()]
-    return replace(sample, content=" ".join([sample.content, *entries]))
+    entries = [RecordedInput(name, hash_input(value), reading) for name, value in inputs.items()]
+    return replace(sample, content=" ".join([sample.content, *map(str, entries)]))
 
 
 def hash_input(value: bytes) -> str:
@@ -50,28 +66,25 @@ def hash_input(value: bytes) -> str:
 
 
 def split_content(content: str | None) -> dict[str, str]:
-    """Parse the column `content` into the hash of each recorded input, by its name."""
-    entries = (entry.rpartition("=") for entry in (content or "").split())
-    return {name: value for name, _, value in entries}
+    """Parse the column `content` into the hash and the reading of each input, by its name."""
+    return {name: value + reading for name, value, reading in _parse_content(content)}
 
 
 def keep_own_heatmaps(content: str, own_names: Collection[str]) -> str:
     """Remove all stored heatmaps from a value of `content`, except those with these names."""
-    return _remove_inputs(content, [HEATMAP_INPUT_PREFIX], except_names=own_names)
+    inputs = _parse_content(content)
+    return " ".join(str(x) for x in inputs if x.name in own_names or not _is_heatmap(x.name))
 
 
 def keep_data_inputs(content: str) -> str:
     """Remove the inputs that belong to a model: its class names and its stored heatmaps."""
-    return _remove_inputs(content, [HEATMAP_INPUT_PREFIX, *CLASS_NAME_INPUTS])
+    inputs = _parse_content(keep_own_heatmaps(content, ()))
+    return " ".join(str(x) for x in inputs if x.name not in CLASS_NAME_INPUTS)
 
 
 def list_heatmap_hashes(content: str | None) -> list[str]:
     """Return the hashes of the files of the stored heatmaps that a value of `content` records."""
-    return [
-        value.partition(".")[0]
-        for name, value in split_content(content).items()
-        if _get_input_kind(name) == HEATMAP_INPUT_PREFIX
-    ]
+    return list({x.name: x.hash for x in _parse_content(content) if _is_heatmap(x.name)}.values())
 
 
 def have_different_inputs(
@@ -87,16 +100,16 @@ def have_different_inputs(
     return any(
         first_hashes[name] != second_hashes[name]
         for name in first_hashes.keys() & second_hashes.keys()
-        if names is None or _get_input_kind(name) in names
+        if names is None or (HEATMAP_INPUT_PREFIX if _is_heatmap(name) else name) in names
     )
 
 
-def _remove_inputs(content: str, kinds: Collection[str], except_names: Collection[str] = ()) -> str:
-    named = ((entry.partition("=")[0], entry) for entry in content.split(" "))
-    return " ".join(
-        entry for name, entry in named if name in except_names or _get_input_kind(name) not in kinds
-    )
+def _parse_content(content: str | None) -> Iterator[RecordedInput]:
+    for entry in (content or "").split():
+        name, _, value = entry.rpartition("=")
+        digest, dot, reading = value.partition(".")
+        yield RecordedInput(name, digest, dot + reading)
 
 
-def _get_input_kind(name: str) -> str:
-    return HEATMAP_INPUT_PREFIX if name.startswith(HEATMAP_INPUT_PREFIX) else name
+def _is_heatmap(name: str) -> bool:
+    return name.startswith(HEATMAP_INPUT_PREFIX)

@@ -100,8 +100,8 @@ class StoredHeatmaps(ScoringMethod):
         except ValueError as error:
             members = {f"{self.input_name}.error": str(error).encode()}
             suffix = REREAD_SUFFIX if content else ""
-        inputs = add_inputs(sample, {self.input_name: content}).content
-        return replace(sample, content=inputs + suffix, members={**sample.members, **members})
+        sample = add_inputs(sample, {self.input_name: content}, suffix)
+        return replace(sample, members={**sample.members, **members})
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Derive one order that serves both objectives, without running the model."""
