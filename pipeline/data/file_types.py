@@ -79,6 +79,15 @@ RUN_MARKERS = (
 _RUN_SUBDIRECTORIES = frozenset(
     {"results", "staging", "lock", "report", "maps", "figures", "shown", "evidence", "tensorboard"}
 )
+ROBOFLOW_LIST_NAME = "_classes.csv"
+METADATA_FILE_NAMES = (
+    "metadata.csv",
+    "metadata.jsonl",
+    "metadata.parquet",
+    "images.csv",
+    ROBOFLOW_LIST_NAME,
+)
+"""The names that `datasets`, `pixel-quorum pack` and Roboflow use for a list beside images."""
 
 
 def is_dicom(encoded: bytes) -> bool:
@@ -118,3 +127,10 @@ def explain_skipped_directory(name: str, contents: Collection[str], *, is_in_run
     if is_run_directory(contents) or (is_in_run and name in _RUN_SUBDIRECTORIES):
         return "the results of a run"
     return "the files of another program" if name in _TOOL_DIRECTORIES else ""
+
+
+def is_image_table_name(path: str) -> bool:
+    """Check whether a name is that of a table, and not of a hidden, metadata or cache file."""
+    name = path.rpartition("/")[2]
+    is_auxiliary = name in METADATA_FILE_NAMES or name.startswith(("cache-", "."))
+    return name.endswith(TABLE_SUFFIXES) and not is_auxiliary

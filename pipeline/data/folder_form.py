@@ -21,6 +21,7 @@ from .file_types import (
     EXTENSIONS_BY_FORMAT,
     IMAGE_EXTENSIONS,
     TABLE_SUFFIXES,
+    is_image_table_name,
 )
 from .folders.directory_walk import walk_files
 from .folders.path_conventions import is_split_name
@@ -81,8 +82,6 @@ def is_folder_of_tars(directory: str) -> bool:
 
 def choose_tables(directory: str, names: Iterable[str]) -> list[str]:
     """List the sorted tables that are the data of a directory with these files, if any."""
-    from .image_tables import is_image_table_name  # See `_choose_image_tables`.
-
     contents = sort_contents(names)
     tables = _choose_image_tables(directory, contents)
     if not tables and not contents.images:  # Reading them explains why they have no images.
@@ -93,7 +92,7 @@ def choose_tables(directory: str, names: Iterable[str]) -> list[str]:
 def _choose_image_tables(directory: str, contents: FolderContents) -> list[str]:
     """Return the tables with images, or none if the image files beside them are the data."""
     # The shorthands of every command import this module, and most of them need no Arrow.
-    from .image_tables import count_table_images, is_image_table_name
+    from .image_tables import count_table_images
 
     def count_images(name: str, limit: int = 0) -> int:
         """Count the images of one table, which needs only its footer."""

@@ -31,7 +31,7 @@ from .classes.label_sets import (
 )
 from .classes.labels import AmbiguousLabelError, format_cell
 from .description import SourceDescription, join_examples
-from .file_types import IMAGE_EXTENSIONS, TABLE_SUFFIXES
+from .file_types import IMAGE_EXTENSIONS, TABLE_SUFFIXES, is_image_table_name
 from .folders.path_conventions import parse_label_directory
 from .locations import to_local_path, translate_storage_errors
 from .members import ExtendedJson, TableCell
@@ -44,7 +44,6 @@ from .packers.column_names import (
     find_label_column,
 )
 from .packers.entries import derive_key
-from .packers.metadata_lists import METADATA_FILE_NAMES
 from .parsing.strings import normalize_name
 from .patterns import escape_existing_prefix, is_glob_pattern
 from .shard_index import ShardIndex, build_index_from_locations
@@ -344,13 +343,6 @@ def _glob_tables(pattern: str, setting_value: str) -> list[str]:
         files = (str(name) for name, info in listing.items() if info.get("type") != "directory")
         tables = sorted(filter(is_image_table_name, files))
     return [fs.unstrip_protocol(name) for name in tables] if local_pattern is None else tables
-
-
-def is_image_table_name(path: str) -> bool:
-    """Check whether a name is that of a table, and not of a hidden, metadata or cache file."""
-    name = path.rpartition("/")[2]
-    is_auxiliary = name in METADATA_FILE_NAMES or name.startswith(("cache-", "."))
-    return name.endswith(TABLE_SUFFIXES) and not is_auxiliary
 
 
 def _build_value_error(url: str, value: str, expected: str) -> UsageError:

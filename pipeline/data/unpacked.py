@@ -19,7 +19,7 @@ from .annotations.image_lists import AnnotatedImages, is_annotation_file
 from .classes.label_hints import suggest_label_list
 from .classes.label_sets import encode_label_members
 from .description import SourceDescription, describe_reader
-from .file_types import TABLE_SUFFIXES
+from .file_types import METADATA_FILE_NAMES, TABLE_SUFFIXES
 from .folder_form import choose_tables, list_unread_files
 from .folders.directory_walk import walk_files
 from .folders.folder_layout import FolderLayout, drop_skipped_files
@@ -33,7 +33,7 @@ from .packers.entries import Entry, Reader, count_entries
 from .packers.image_files import ImageFiles
 from .packers.inspection import PlannedSample, format_missing_images, inspect_entries
 from .packers.list_formats import LIST_SUFFIXES
-from .packers.metadata_lists import METADATA_FILE_NAMES, CombinedLists, find_metadata_lists
+from .packers.metadata_lists import CombinedLists, find_metadata_lists
 from .packers.stray_lists import explain_stray_lists, list_unlisted_images
 from .patterns import expand_braces, is_glob_pattern
 from .samples import SampleRef

@@ -14,6 +14,7 @@ from ..classes.label_sets import (
     interpret_label_sets,
 )
 from ..classes.labels import AmbiguousLabelError
+from ..file_types import ROBOFLOW_LIST_NAME
 from ..parsing.number_parsing import is_missing_value
 from ..parsing.strings import normalize_name
 from .column_names import collect_class_names
@@ -23,7 +24,6 @@ from .table import SourceTable
 
 UNKNOWN_LABELS_FIELD = "unknown_labels"
 """The field of a sample's JSON that lists the label columns which say neither yes nor no."""
-ROBOFLOW_LIST_NAME = "_classes.csv"
 _PRESENT = frozenset({"1", "1.0", "1,0", "true"})
 _ABSENT = frozenset({"0", "0.0", "0,0", "false"})
 

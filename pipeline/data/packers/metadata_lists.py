@@ -9,18 +9,9 @@ from itertools import product
 from pathlib import PurePosixPath
 
 from ...errors import UsageError
+from ..file_types import METADATA_FILE_NAMES
 from ..folders.path_conventions import find_split_directory
 from .entries import Entry, Reader
-from .list_labels import ROBOFLOW_LIST_NAME
-
-METADATA_FILE_NAMES = (
-    "metadata.csv",
-    "metadata.jsonl",
-    "metadata.parquet",
-    "images.csv",
-    ROBOFLOW_LIST_NAME,
-)
-"""The names that `datasets`, `pixel-quorum pack` and Roboflow use for a list beside images."""
 
 
 def find_metadata_lists(root: str) -> dict[str, str]:
