@@ -9,9 +9,9 @@ from typing import Any
 
 from omegaconf import OmegaConf
 
-from pixel_quorum.api.presets import load_preset_settings, resolve_component
+from pixel_quorum.api.presets import resolve_component
 from pixel_quorum.core.components import build_component
-from pixel_quorum.runtime.config.composition import compose_cached
+from pixel_quorum.runtime.config.composition import compose_cached, load_preset
 
 SEARCHES_PACKAGE = "pkg://benchmarks.attribution.conf"
 SEARCH_PRESETS = sorted(path.stem for path in Path(__file__).parent.glob("conf/methods/*.yaml"))
@@ -20,7 +20,7 @@ SEARCH_PRESETS = sorted(path.stem for path in Path(__file__).parent.glob("conf/m
 def load_method_settings(name: str) -> dict[str, Any]:
     """Return the settings of the method that a preset defines, as a new dictionary."""
     if name not in SEARCH_PRESETS:
-        return load_preset_settings("methods", name)[name]
+        return load_preset("methods", name)[name]
     config = compose_cached(None, f"hydra.searchpath=[{SEARCHES_PACKAGE}]", f"+methods={name}")
     settings: Any = OmegaConf.to_container(config.methods[name], resolve=True)
     return settings

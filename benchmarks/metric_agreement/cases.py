@@ -11,7 +11,7 @@ from PIL import Image, ImageDraw, ImageOps
 from torch import Tensor
 from torchvision.transforms.functional import normalize, to_tensor
 
-from pixel_quorum.api.presets import build_model_component, build_preset, load_preset_settings
+from pixel_quorum.api.presets import build_model_component, build_preset
 from pixel_quorum.attribution.methods.input_x_gradient import InputXGradient
 from pixel_quorum.attribution.metrics.protocol import MetricTraits
 from pixel_quorum.core.components import build_component
@@ -24,6 +24,7 @@ from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.inference.players import View
 from pixel_quorum.inference.players.patch_grid import PatchGrid
 from pixel_quorum.models import Model
+from pixel_quorum.runtime.config.composition import load_preset
 
 MODEL = "mobilenetv3_small_100.lamb_in1k"
 SIDE, GRID = 224, 7
@@ -78,7 +79,7 @@ CASES = [Case(photograph, method) for photograph in BOXES for method in METHODS]
 
 def compute_our_values(metric: str, case: Case) -> list[float]:
     """Return a preset's values for insertion and deletion, or its only value."""
-    settings = load_preset_settings("metrics", metric)
+    settings = load_preset("metrics", metric)
     judge = build_component(settings | ({"member": "seg.png"} if "member" in settings else {}))
     method = build_preset("methods", case.method)
     if (metric, case.method) == ("mas", "input_x_gradient"):

@@ -18,8 +18,11 @@ from ..core.components.user_code.functions import lend_functions
 from ..core.components.user_code.ownership import find_import_root, is_own_file
 from ..core.system.credentials import redact_secrets
 from ..core.system.garbage import freeze_existing_objects
-from ..core.system.random_state import seed_global_generators
-from ..core.system.torch_state import avoid_cudnn_attention, preserve_torch_settings
+from ..core.system.torch_state import (
+    avoid_cudnn_attention,
+    preserve_torch_settings,
+    seed_global_generators,
+)
 from ..errors import RunError, UsageError
 from ..inference.engine.memory import keep_freed_memory
 from ..runtime.run.errors import RunInterruptedError

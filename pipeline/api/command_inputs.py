@@ -152,11 +152,13 @@ def _prepare_dataset(
     processor = None if transform or stated else find_unusual_processor(model)
     try:
         if not paths:
+            layers = model.modules() if isinstance(model, nn.Module) else ()
+            n_channels = next((x.in_channels for x in layers if isinstance(x, nn.Conv2d)), 3)
             stored = store_dataset(
                 dataset,
                 transform,
                 get_directory(),
-                _count_channels(model),
+                n_channels,
                 stated_normalisation=stated,
                 default_transform=processor,
             )
@@ -171,12 +173,6 @@ def _prepare_dataset(
     finally:
         if run.is_local:
             shutil.rmtree(get_directory(), ignore_errors=True)
-
-
-def _count_channels(model: Any) -> int:
-    """Return the number of channels that a module's first convolution reads, or else 3."""
-    layers = model.modules() if isinstance(model, nn.Module) else ()
-    return next((layer.in_channels for layer in layers if isinstance(layer, nn.Conv2d)), 3)
 
 
 def _prepare_model(

@@ -46,7 +46,11 @@ def _can_join(folder: Path, written: Path, paths: set[str], image_root: str | No
     if not (folder / LIST_NAME).exists() or paths.isdisjoint(_read_paths(folder)):
         return False
     if image_root:
-        return _has_image_root(folder, image_root)
+        if not (folder / ROOT_FILE).exists():
+            return False
+        root = os.fsdecode((folder / ROOT_FILE).read_bytes())
+        has_moved = not os.path.isdir(root) and Path(root).name == Path(image_root).name
+        return root == image_root or has_moved
     common = [path for path in paths if (folder / path).exists() and (written / path).exists()]
     return bool(common) and all(_is_same_image(folder / path, written / path) for path in common)
 
@@ -58,15 +62,6 @@ def _is_same_image(stored: Path, written: Path) -> bool:
     with suppress(OSError), Image.open(stored) as first, Image.open(written) as second:
         return first == second
     return False
-
-
-def _has_image_root(folder: Path, image_root: str) -> bool:
-    """Return whether a folder's list refers to these images, which may have been moved."""
-    if not (folder / ROOT_FILE).exists():
-        return False
-    root = os.fsdecode((folder / ROOT_FILE).read_bytes())
-    has_moved = not os.path.isdir(root) and Path(root).name == Path(image_root).name
-    return root == image_root or has_moved
 
 
 def _read_paths(folder: Path) -> set[str]:

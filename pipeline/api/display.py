@@ -12,9 +12,11 @@ _LAST_SHOWN: list[int] = []
 """The `id` of the object that a notebook showed last, and the execution count of its cell."""
 
 
-def is_in_notebook() -> bool:
-    """Return whether the code runs in an IPython shell that can display images."""
-    return _find_notebook_shell() is not None
+def find_notebook_shell() -> Any:
+    """Return the running IPython shell, or None if there is none or it runs in a terminal."""
+    get_ipython = getattr(sys.modules.get("IPython"), "get_ipython", None)
+    shell = get_ipython() if get_ipython else None
+    return None if "Terminal" in type(shell).__name__ else shell
 
 
 def show_in_notebook(png: bytes, owner: object) -> None:
@@ -26,7 +28,7 @@ def show_in_notebook(png: bytes, owner: object) -> None:
     from IPython.display import display  # type: ignore[import-not-found]
 
     display(NotebookImage(png))
-    _LAST_SHOWN[:] = [id(owner), _find_notebook_shell().execution_count]
+    _LAST_SHOWN[:] = [id(owner), find_notebook_shell().execution_count]
 
 
 def is_shown_in_current_cell(owner: object) -> bool:
@@ -35,13 +37,15 @@ def is_shown_in_current_cell(owner: object) -> bool:
     A notebook also displays the last value of a cell, so `result.show()` would otherwise draw the
     same figure twice.
     """
-    shell = _find_notebook_shell()
+    shell = find_notebook_shell()
     return shell is not None and [id(owner), shell.execution_count] == _LAST_SHOWN
 
 
 def open_in_viewer(png: bytes) -> None:
     """Open an image in the system's viewer. Without one, save it and print the path."""
-    if ImageShow._viewers and _has_display():
+    # A Linux machine may have a viewer but no display.
+    has_display = sys.platform != "linux" or {"DISPLAY", "WAYLAND_DISPLAY"} & os.environ.keys()
+    if ImageShow._viewers and has_display:
         Image.open(io.BytesIO(png)).show()
         return
     with tempfile.NamedTemporaryFile(suffix=".png", delete=False) as file:
@@ -50,17 +54,3 @@ def open_in_viewer(png: bytes) -> None:
         f"No image viewer is available, so the figure was saved as {file.name}. To choose the "
         'path, call .figure().savefig("explanation.png").'
     )
-
-
-def _has_display() -> bool:
-    """Return whether windows can open. A Linux machine may have a viewer but no display."""
-    return sys.platform != "linux" or bool({"DISPLAY", "WAYLAND_DISPLAY"} & os.environ.keys())
-
-
-def _find_notebook_shell() -> Any:
-    """Return the running IPython shell, or None if there is none or it runs in a terminal."""
-    get_ipython = getattr(sys.modules.get("IPython"), "get_ipython", None)
-    shell = get_ipython() if get_ipython else None
-    if shell is None or "Terminal" in type(shell).__name__:
-        return None
-    return shell

@@ -2,19 +2,21 @@
 
 from collections.abc import Callable, Sequence
 from itertools import repeat
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
+import torch
 from torch import Tensor
 
-from ..attribution.methods import Method
+from ..attribution.methods import HeatMap, HeatmapCoroutine, Method
+from ..attribution.methods.heatmap_alignment import is_grid_of_input
+from ..attribution.methods.heatmaps import check_is_finite
 from ..attribution.metrics import Metric
 from ..errors import UsageError
 from ..inference.answers import Answer
 from ..inference.masking import Masking
 from ..inference.players import Players
 from ..models import OutputKind
-from .heatmaps import PrecomputedHeatmaps
 from .images import Images, collect_images, iterate_images
 from .inputs import (
     get_input_channels,
@@ -139,7 +141,7 @@ def explain(
     image_source, n_images = collect_images(images)
     targets = parse_targets(target, n_images)
     if isinstance(method, PrecomputedHeatmaps):
-        methods = method.build_methods(n_images)
+        methods = list(map(_FixedHeatmap, _parse_heatmaps(method.attributions, n_images)))
     else:
         methods = repeat(method)
 
@@ -246,3 +248,60 @@ def evaluate_heatmaps(
         output=output,
         answer=answer,
     )
+
+
+class PrecomputedHeatmaps(NamedTuple):
+    """The heatmaps of all images, which `evaluate_heatmaps` passes on instead of a method."""
+
+    attributions: Any
+
+
+def _parse_heatmaps(attributions: Any, n_images: int | None) -> list[Tensor]:
+    """Convert a caller's attributions into one float heatmap (H, W) on the CPU for each image.
+
+    The input has the shape (B, H, W) or (B, C, H, W), and channels are summed. The shape (H, W) is
+    one heatmap. So is (C, H, W), but only if `n_images` is 1 and C is 3 or 4. `n_images` is None
+    for a generator. The results may share their memory with `attributions`.
+    """
+    if isinstance(attributions, list | tuple):
+        attributions = torch.stack([torch.as_tensor(x).cpu().float() for x in attributions])
+    heatmaps = torch.as_tensor(attributions).detach().cpu().float()
+    is_single_colour_heatmap = heatmaps.ndim == 3 and n_images == 1 and len(heatmaps) in (3, 4)
+    if heatmaps.ndim == 2 or is_single_colour_heatmap:
+        heatmaps = heatmaps[None]
+    if heatmaps.ndim == 4:
+        heatmaps = heatmaps.sum(1)
+    if heatmaps.ndim != 3:
+        raise UsageError(
+            f"attributions_BHW: The shape {tuple(heatmaps.shape)} is not valid for heatmaps. Pass "
+            "the shape (B, H, W) or (B, C, H, W)."
+        )
+    if n_images is not None and len(heatmaps) != n_images:
+        raise UsageError(
+            f"attributions_BHW: There are {len(heatmaps)} heatmaps for {n_images} images. Pass one "
+            "heatmap for each image."
+        )
+    return list(heatmaps)
+
+
+class _FixedHeatmap(HeatMap):
+    """A method that returns an existing heatmap and runs no forward pass."""
+
+    forwards = 0
+    is_stored = True
+
+    def __init__(self, heatmap_HW: Tensor):
+        self.heatmap_HW = heatmap_HW
+
+    def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
+        """Return the stored heatmap, or raise UsageError if it may not show the model's input."""
+        yield from ()
+        size, input_hw = tuple(self.heatmap_HW.shape), tuple(image_CHW.shape[1:])
+        if not is_grid_of_input(size, input_hw):
+            raise UsageError(
+                f"attributions_BHW: The heatmaps have {size} pixels, but the model's input has "
+                f"{input_hw}. Resize and crop them like the images, to at most that size."
+            )
+        advice = "Check whether its method divides by zero."
+        check_is_finite(self.heatmap_HW, "attributions_BHW: The heatmap", advice)
+        return self.heatmap_HW

@@ -19,7 +19,7 @@ from ..core.storage import Storage
 from ..core.storage.trials import Trial, read_trial_image, read_trials
 from ..core.system.error_messages import format_one_line
 from ..core.system.logged_warnings import collect_warnings
-from ..core.system.patience import announce_if_slow
+from ..core.system.terminal import announce_if_slow
 from ..curves.trial_subjects import build_subjects
 from ..errors import UsageError
 from ..models.library_patches import confine_patches, list_library_patches

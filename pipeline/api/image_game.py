@@ -128,8 +128,7 @@ def value_function(
     """
     check_read("value_function", read)
     image_source, n_images = collect_images(image)
-    if n_images is not None:
-        _check_single_image(n_images)
+    _check_single_image(n_images or 1)
     model, transform, output = unpack_model_arguments(model, transform, output)
     network, borrow_context = resolve_model(model, transform)
     with borrow_context:

@@ -4,7 +4,7 @@ import sys
 from dataclasses import fields, is_dataclass, replace
 from os import PathLike
 from types import SimpleNamespace
-from typing import Any, NamedTuple
+from typing import Any
 
 from ..core.system.devices import choose_device
 from ..models import OUTPUT_KINDS, ImagePreprocessor, OutputKind
@@ -18,46 +18,35 @@ ModelLike = Any
 """A name, path, module, `Model`, model component, pipeline, exported program or function."""
 
 
-class ModelArguments(NamedTuple):
-    """The arguments of `explain` that describe the model.
-
-    Attributes:
-        model: A model component, a `Model`, a module or a function.
-        transform: The transform of the images, or None for the model's own preprocessing.
-        output: The meaning of the outputs, or None if it is detected or the component has it.
-    """
-
-    model: Any
-    transform: Any
-    output: OutputKind | None
-
-
 @use_pytorch_defaults()
-def unpack_model_arguments(model: Any, transform: Any, output: OutputKind | None) -> ModelArguments:
+def unpack_model_arguments(
+    model: Any, transform: Any, output: OutputKind | None
+) -> tuple[Any, Any, OutputKind | None]:
     """Turn a name into a component, and a pipeline of transformers into its module and processor.
 
     The caller's transform takes precedence over that of a pipeline. A component gets `output` as
-    its setting, because a network with a single output cannot be loaded without it.
+    its setting, because a network with a single output cannot be loaded without it. The
+    result is the model, the transform and the output, of which the last two may be None.
     """
     pipelines: Any = sys.modules.get("transformers.pipelines.base")
     if pipelines and isinstance(model, pipelines.Pipeline):
         function = model._postprocess_params.get("function_to_apply")
         output = output or (function if function in OUTPUT_KINDS else None)
-        return ModelArguments(model.model, transform or _get_pipeline_transform(model), output)
+        return model.model, transform or _get_pipeline_transform(model), output
     if isinstance(model, str | PathLike):
         model = build_model_component(str(model))
     if isinstance(model, OnnxFile) and transform is not None:
-        return ModelArguments(model.load_network(), transform, output or model.output)
+        return model.load_network(), transform, output or model.output
     if isinstance(model, SavedProgram) and transform is not None:
         # The transform says more about the normalisation than the component's defaults do.
         network = model.load_network(choose_device())
-        return ModelArguments(network, transform, output or model.output)
+        return network, transform, output or model.output
     is_component = is_dataclass(model) and hasattr(model, "load")
     settings = {item.name for item in fields(model)} if is_component else ()
     if output in OUTPUT_KINDS and "output" in settings:
         component: Any = model
-        return ModelArguments(replace(component, output=output), transform, None)
-    return ModelArguments(model, transform, output)
+        return replace(component, output=output), transform, None
+    return model, transform, output
 
 
 def _get_pipeline_transform(pipeline: Any) -> Any:

@@ -1,20 +1,26 @@
-"""Hand a caller's module to a command, by the name of its release or as a file."""
+"""Hand a caller's module to a command, by the name of its release or as a file.
+
+Modules with equal weights are told apart by their code, hooks and attributes.
+"""
 
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor, nn
 
 from ..core.components import compute_fingerprint
+from ..core.components.user_code import describe_code
 from ..core.system.torch_state import seed_host_generator
 from ..errors import UsageError
 from ..models import OutputKind
+from ..models.class_patches import find_patched_methods
+from ..models.customisation import has_replaced_method
 from ..models.layers import get_module_device, get_module_dtype, make_example_image
-from ..models.loading import hash_weights
+from ..models.loading import hash_weights, list_hooks
 from ..models.logits_adapter import restore_softmax
 from ..models.outputs import expand_binary_logit
 from ..models.pickled_network import IMAGENET_ATTRIBUTE, copy_module, name_module, save_module
@@ -22,12 +28,18 @@ from ..models.saved_program import PROGRAM_PLUGIN
 from ..models.timm import TimmModel, create_network
 from ..studies.base.work.reference import compute_outputs
 from .borrowing import borrow_module
-from .module_identity import describe_layers, has_own_code, is_modified
 from .modules import get_module_class_names
 
 N_COMPARED_OUTPUTS = 8
 SAVED_MODULE_ARGUMENT = f"plugins=[{PROGRAM_PLUGIN}]"
 TRAINING_ATTRIBUTES = ("drop_rate", "grad_checkpointing")
+STANDARD_ATTRIBUTES = frozenset(vars(nn.Module()))
+IGNORED_ATTRIBUTES = STANDARD_ATTRIBUTES | {
+    "default_cfg",
+    "pretrained_cfg",
+    "device",
+    "name_or_path",
+}
 
 
 class Release(NamedTuple):
@@ -76,11 +88,14 @@ def find_release(module: nn.Module) -> Release | None:
         network = create_network(name, "hub", match="name", kwargs={})
         if hash_weights(network) == hash_weights(module):
             changes = describe_layers(network) - describe_layers(module)
-            is_changed = any(not entry[0].endswith(TRAINING_ATTRIBUTES) for entry in changes)
-            is_changed = (
-                is_changed or is_modified(module) or not _have_equal_buffers(network, module)
+            buffers = zip(network.buffers(), module.buffers(), strict=False)  # Not all are weights.
+            is_equal = (
+                repr(network) == repr(module)
+                and all(entry[0].endswith(TRAINING_ATTRIBUTES) for entry in changes)
+                and not is_modified(module)
+                and all(torch.equal(first, second.cpu()) for first, second in buffers)
             )
-            return Release(name, network, repr(network) == repr(module) and not is_changed)
+            return Release(name, network, is_equal)
     return None
 
 
@@ -119,12 +134,6 @@ def save_for_workers(
     ]
 
 
-def _have_equal_buffers(release: nn.Module, module: nn.Module) -> bool:
-    """Compare the buffers, some of which are not part of the weights."""
-    pairs = zip(release.buffers(), module.buffers(), strict=False)
-    return all(torch.equal(first, second.cpu()) for first, second in pairs)
-
-
 @torch.no_grad()
 def _format_outputs(adapted: nn.Module, example_1CHW: Tensor) -> str:
     """Return the rounded logits of a fixed image, which also reveal a change in a library."""
@@ -147,3 +156,42 @@ def _describe_lasting_state(
         compute_outputs(adapted, x_1CHW)
         descriptions.append(describe_layers(module))
     return sorted(descriptions[0] & descriptions[1])
+
+
+def describe_layers(module: nn.Module) -> set[tuple[str, ...]]:
+    """Describe everything about a module but its weights, in entries that change independently."""
+    opaque = [*module.modules(), *module.parameters(), *module.buffers()]
+    classes = list(dict.fromkeys(map(type, module.modules())))
+    values: dict[str, Any] = {"classes": [(cls, find_patched_methods(cls)) for cls in classes]}
+    for path, layer in module.named_modules():
+        state = layer.__getstate__()
+        attributes = state if isinstance(state, dict) else vars(layer)
+        values |= {
+            f"{path}.{name}": attributes[name] for name in attributes.keys() - IGNORED_ATTRIBUTES
+        }
+        values |= {f"{path} {place}": hook for place, hook in list_hooks(layer).items()}
+    entries: set[tuple[str, ...]] = set()
+    for name, value in values.items():
+        if _is_plain(value):
+            entries.add((name, repr(value)))
+        else:
+            entries.update(
+                (name, *part) for part in describe_code(value, opaque=opaque).parts.items()
+            )
+    return entries
+
+
+def is_modified(module: nn.Module) -> bool:
+    """Return whether any layer has a hook or a replaced method."""
+    return any(list_hooks(layer) or has_replaced_method(layer) for layer in module.modules())
+
+
+def has_own_code(module: nn.Module) -> bool:
+    """Return whether a module runs any code that does not come from a library."""
+    return is_modified(module) or describe_code(set(map(type, module.modules()))).has_own_code
+
+
+def _is_plain(value: Any) -> bool:
+    if type(value) in (tuple, list):
+        return all(map(_is_plain, value))
+    return value is None or type(value) in (bool, int, float, str)

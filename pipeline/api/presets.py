@@ -21,24 +21,14 @@ from ..models import Model
 from .images import InputImage, get_image_size
 
 
-def load_preset_settings(group: str, name: str) -> dict[str, Any]:
-    """Load `conf/<group>/<name>.yaml`, exactly as a command composes it.
-
-    The settings of a method are nested under the method's name.
-    """
-    from ..runtime.config.composition import load_preset
-
-    return load_preset(group, name)
-
-
 def build_preset(group: str, name: str) -> Any:
     """Build the component of `conf/<group>/<name>.yaml`, or return None if there is no preset."""
-    from ..runtime.config.composition import list_presets
+    from ..runtime.config.composition import list_presets, load_preset
 
     preset, _, alias = name.partition(".") if group == "methods" else (name, "", "")
     if preset not in list_presets(group) or (name != preset and not alias.isidentifier()):
         return None
-    settings = load_preset_settings(group, name)
+    settings = load_preset(group, name)
     if "_target_" not in settings and len(settings) > 1:
         raise UsageError(f"method={name!r}: These are several methods. Use compare_methods.")
     return build_component(settings if "_target_" in settings else settings[alias or preset])
@@ -65,10 +55,11 @@ def build_model_component(name: str) -> Any:
     """Build the component that `model=<name>` selects in a command, without loading weights."""
     if component := build_preset("model", name):
         return component
+    from ..runtime.config.composition import load_preset
     from ..runtime.config.shorthands import Shorthand, resolve_shorthand
 
     preset_name, overrides = resolve_shorthand("model", name) or Shorthand("timm", {"name": name})
-    return build_component(load_preset_settings("model", preset_name) | dict(overrides))
+    return build_component(load_preset("model", preset_name) | dict(overrides))
 
 
 def select_answer(

@@ -11,9 +11,6 @@ from .audits import AuditResult
 from .commands import check_settings, format_list, run_command
 from .stored_runs import locate_run
 
-OUTCOME_STATUSES = (0, *VERDICT_STATUSES)
-"""The exit statuses with which the command has written a verdict."""
-
 
 def reevaluate(
     baseline: AuditResult | str | os.PathLike[str],
@@ -63,7 +60,7 @@ def reevaluate(
         format_list("plugins", allowed),
         f"out={os.fspath(out)}",
     ]
-    run_command("reevaluate", arguments, verbose=verbose, accepted_statuses=OUTCOME_STATUSES)
+    run_command("reevaluate", arguments, verbose=verbose, accepted_statuses=(0, *VERDICT_STATUSES))
     return Storage(os.fspath(out)).read_optional_json("verdict.json", dict)
 
 

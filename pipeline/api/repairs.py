@@ -30,9 +30,6 @@ from .findings import load_findings
 from .stored_runs import locate_run
 from .transforms import Transform
 
-OUTCOME_STATUSES = (0, *VERDICT_STATUSES)
-"""The exit statuses with which the command has written a report."""
-
 
 class Repaired(NamedTuple):
     """The result of `repair`.
@@ -102,7 +99,9 @@ def repair(
         format_list("plugins", allowed),
         f"out={out}",
     ]
-    page = run_command("repair", arguments, verbose=verbose, accepted_statuses=OUTCOME_STATUSES)
+    page = run_command(
+        "repair", arguments, verbose=verbose, accepted_statuses=(0, *VERDICT_STATUSES)
+    )
     # A repeated repair reuses its directory, so it need not be the newest repair of the run.
     report = load_repair(os.path.dirname(os.path.dirname(page)))
     return Repaired(report, _load_repaired_module(report, out, allowed))

@@ -39,8 +39,6 @@ class CompactRegions(Sequence[np.ndarray]):
     """A list of player maps (H, W) that stores small integers but returns int64 arrays.
 
     With up to 256 players, this needs an eighth of the memory.
-
-    It is built from the results of `compact_regions`.
     """
 
     def __init__(self, compact_maps: Sequence[np.ndarray]):
@@ -52,8 +50,3 @@ class CompactRegions(Sequence[np.ndarray]):
     def __getitem__(self, index: Any) -> Any:
         selected = self._compact_maps[index]
         return CompactRegions(selected) if isinstance(index, slice) else selected.astype(np.int64)
-
-
-def compact_regions(regions_HW: np.ndarray) -> np.ndarray:
-    """Convert a player map to the smallest integer dtype that holds its values."""
-    return regions_HW.astype(np.min_scalar_type(int(regions_HW.max())))

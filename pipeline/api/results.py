@@ -217,7 +217,7 @@ class Explained:
             This object, so that `result = explain(...).show()` works.
         """
         png = figures.render_figure(self.figure(), "png", PNG_DPI)
-        if display.is_in_notebook():
+        if display.find_notebook_shell() is not None:
             display.show_in_notebook(png, owner=self)
             return self
         for description in self._describe_first_images():

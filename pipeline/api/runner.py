@@ -38,7 +38,7 @@ from ..studies.base.statement import TARGET_NAMES, Statement, state_choice, stat
 from .caller_warnings import warn_caller
 from .curve import Curve
 from .presets import resolve_component
-from .result_arrays import ArrayBlocks, CompactRegions, compact_regions
+from .result_arrays import ArrayBlocks, CompactRegions
 from .results import Explained
 
 MAX_IN_FLIGHT_ON_CPU = 16
@@ -76,7 +76,9 @@ def explain_stream(
         raise UsageError(f"precision={precision!r}: Use fp32 or mixed.")
     if precision == "mixed":
         model = model.with_mixed_precision()
-    if _is_worth_packing(model, n_images):
+    # A caller's hooks would not see the workers' faster passes.
+    has_hooks = any(x._forward_hooks or x._forward_pre_hooks for x in model.module.modules())
+    if not has_hooks and (n_images is None or n_images >= MIN_IMAGES_FOR_PACKING):
         model = model.with_packed_weights(folds_norms=True)
     measured = {}
     if model.is_mixed:
@@ -176,12 +178,6 @@ def _warn_of_empty_heatmaps(results: Sequence[_ImageResult]) -> None:
         )
 
 
-def _is_worth_packing(model: Model, n_images: int | None) -> bool:
-    """Return whether to use the workers' faster passes, which a caller's hooks would not see."""
-    has_hooks = any(x._forward_hooks or x._forward_pre_hooks for x in model.module.modules())
-    return not has_hooks and (n_images is None or n_images >= MIN_IMAGES_FOR_PACKING)
-
-
 def open_image_game(
     model: Model,
     players: Players,
@@ -279,11 +275,15 @@ class _TaskBuilder:
             attributions[objective] = replace(
                 scored.attribution, evaluations=evaluations, full_heat_HW=None
             )
-            curves[objective] = _build_curve(scored.columns)
+            values = {
+                x: value for x in CURVE_COLUMNS if (value := scored.columns.get(x)) is not None
+            }
+            curves[objective] = Curve(**values | {"order": list(map(int, scored.columns["order"]))})
             if (own_value_N := scored.columns["own_value"]) is not None:
                 order, interaction = scored.attribution.order, scored.columns["interaction"]
                 gains[objective] = split_step_gains(order, objective, own_value_N, interaction)
-        regions_HW = compact_regions(session.regions_HW.numpy())
+        regions_HW = session.regions_HW.numpy()
+        regions_HW = regions_HW.astype(np.min_scalar_type(int(regions_HW.max())))
         return _ImageResult(
             image_index=index,
             regions_HW=self.blocks.store(regions_HW, shared=True),
@@ -295,10 +295,3 @@ class _TaskBuilder:
             target=answer_details.get("target", game.target),
             answer_details=answer_details,
         )
-
-
-def _build_curve(columns: Mapping[str, Any]) -> Curve:
-    """Build a `Curve` from the columns that a metric returned."""
-    values = {name: columns[name] for name in CURVE_COLUMNS if columns.get(name) is not None}
-    values["order"] = list(map(int, columns["order"]))
-    return Curve(**values)

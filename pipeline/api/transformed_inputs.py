@@ -5,7 +5,7 @@ Such a run does not know where the pixels of the original image went, nor what b
 
 import json
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 
 import numpy as np
@@ -89,7 +89,8 @@ def _check_masks(folder: str, config: DataConfig) -> None:
     with suppress(UsageError, ValueError):  # The command reports files that cannot be read.
         for file in MaskFolder("masks.folder", folder).listing[:N_INSPECTED_FILES]:
             sizes.append(decode_mask_image(str(file), file.read() or b"").values_HW.shape)
-    if _exceeds_input(sizes, config):
+    _, height, width = config["input_size"]
+    if any(n_rows > height or n_columns > width for n_rows, n_columns in sizes):
         raise UsageError(
             "masks.folder: These masks are larger than your tensors, and it is unknown how the "
             f"images were cropped. Resize and crop the masks like the images, or {ADVICE}."
@@ -117,11 +118,6 @@ def _check_heatmaps(
             f"the image. Set {method}.covers=input if they show the model's input. Otherwise, "
             f"{ADVICE}."
         )
-
-
-def _exceeds_input(sizes: Iterable[Sequence[int]], config: DataConfig) -> bool:
-    _, height, width = config["input_size"]
-    return any(n_rows > height or n_columns > width for n_rows, n_columns in sizes)
 
 
 def _read_heatmap_sizes(

@@ -57,7 +57,8 @@ def convert_transform_output(output: Any) -> Tensor:
     if isinstance(output, list | tuple) and len(output) == 1:
         output = output[0]
     if isinstance(output, np.ndarray):
-        if _has_channels_last(output):
+        may_be_channels = [side in USUAL_CHANNEL_COUNTS for side in output.shape]
+        if output.ndim == 3 and may_be_channels[2] and not may_be_channels[0]:
             output = np.moveaxis(output, 2, 0)
         output = torch.from_numpy(np.ascontiguousarray(output))
     if isinstance(output, Tensor) and output.ndim == 4 and len(output) == 1:
@@ -100,12 +101,12 @@ def measure_normalisation(
     """
     if transform is None:
         channels = next((len(image) for image in images if isinstance(image, Tensor)), 3)
-        return _build_identity_normalisation(channels)
-    example = next((image for image in images if not isinstance(image, Tensor)), None)
-    fitted = fit_normalisation(transform, lambda level: _make_uniform_image(example, (level,) * 3))
-    return fitted or _build_identity_normalisation(
-        len(_transform_uniform_image(transform, example, (0, 0, 0)))
-    )
+    else:
+        example = next((image for image in images if not isinstance(image, Tensor)), None)
+        if fitted := fit_normalisation(transform, lambda x: _make_uniform_image(example, (x,) * 3)):
+            return fitted
+        channels = len(_transform_centre(transform, _make_uniform_image(example, (0, 0, 0))))
+    return {"mean": (0.0,) * channels, "std": (1.0,) * channels}
 
 
 def fit_normalisation(
@@ -139,11 +140,11 @@ def measure_channel_order(
     example = next((image for image in images if not isinstance(image, Tensor)), None)
     if transform is None or (isinstance(example, np.ndarray) and example.shape[2] != 3):
         return {}
-    black_C = _transform_uniform_image(transform, example, (0, 0, 0))
-    rgb_channels = tuple(
-        int((_transform_uniform_image(transform, example, colour) - black_C).argmax())
-        for colour in ((255, 0, 0), (0, 255, 0), (0, 0, 255))
+    black_C, *primaries = (
+        _transform_centre(transform, _make_uniform_image(example, colour))
+        for colour in ((0, 0, 0), (255, 0, 0), (0, 255, 0), (0, 0, 255))
     )
+    rgb_channels = tuple(int((primary_C - black_C).argmax()) for primary_C in primaries)
     is_reordered = sorted(rgb_channels) == [0, 1, 2] and rgb_channels != (0, 1, 2)
     return {"rgb_channels": rgb_channels} if is_reordered else {}
 
@@ -173,22 +174,6 @@ def apply_transform(transform: Any, image: Any) -> Tensor:
     return convert_transform_output(output)
 
 
-def _has_channels_last(array: np.ndarray) -> bool:
-    """Return whether an array clearly has the shape (H, W, C) and not (C, H, W)."""
-    return (
-        array.ndim == 3
-        and array.shape[0] not in USUAL_CHANNEL_COUNTS
-        and array.shape[2] in USUAL_CHANNEL_COUNTS
-    )
-
-
-def _transform_uniform_image(
-    transform: Transform, example: Image.Image | np.ndarray | None, colour: tuple[int, ...]
-) -> Tensor:
-    """Return the transformed centre pixel (C,) of a uniform image in the form of `example`."""
-    return _transform_centre(transform, _make_uniform_image(example, colour))
-
-
 def _make_uniform_image(
     example: Image.Image | np.ndarray | None, colour: tuple[int, ...]
 ) -> Image.Image | np.ndarray:
@@ -202,8 +187,3 @@ def _transform_centre(transform: Transform, image: Any) -> Tensor:
     image_CHW = apply_transform(transform, image)
     _, height, width = image_CHW.shape
     return image_CHW[:, height // 2, width // 2].double()
-
-
-def _build_identity_normalisation(channels: int) -> dict[str, Any]:
-    """Return the mean and std that leave pixel values from 0 to 1 unchanged."""
-    return {"mean": (0.0,) * channels, "std": (1.0,) * channels}

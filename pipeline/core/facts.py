@@ -148,15 +148,16 @@ def describe_input(
         geometry = ("input_size", "crop_pct", "crop_mode")
         resized_hw = [math.floor(side / config["crop_pct"]) for side in size[1:]]
         mode = _RESIZE_MODES.get(config["crop_mode"], "cover")
+        name = config["interpolation"]
+        text = name.replace("_no_antialias", " without antialiasing")
+        text = text.replace("_float", " without rounding")
         facts = {
             "colour": state(
                 _describe_colour(size[0], config.get("rgb_channels")),
                 "rgb_channels" if size[0] == 3 else "input_size",
             ),
             "resize": state(_describe_resize(mode, resized_hw), *geometry),
-            "interpolation": state(
-                _describe_interpolation(config["interpolation"]), "interpolation"
-            ),
+            "interpolation": state((name, text), "interpolation"),
             "crop": state(_describe_crop(mode, resized_hw, size[1:], config["mean"]), *geometry),
         }
     if palette is not None:
@@ -214,11 +215,6 @@ def _describe_resize(mode: str, size_hw: list[int]) -> tuple[dict[str, Any], str
     else:
         text = f"{'shorter' if mode == 'cover' else 'longer'} side resized to {size_hw[0]}"
     return {"mode": mode, "size": size_hw}, text
-
-
-def _describe_interpolation(name: str) -> tuple[str, str]:
-    text = name.replace("_no_antialias", " without antialiasing")
-    return name, text.replace("_float", " without rounding")
 
 
 def _describe_crop(

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Any, NamedTuple
 
 
@@ -51,5 +52,5 @@ def describe_reader(reader: Any) -> SourceDescription:
 
 def join_examples(names: Iterable[str], limit: int = 3) -> str:
     """Join up to `limit` names with commas, and end in an ellipsis if there are more."""
-    first = [name for _, name in zip(range(limit + 1), names, strict=False)]
+    first = list(islice(names, limit + 1))
     return ", ".join([*first[:limit], "..."] if len(first) > limit else first)

@@ -59,7 +59,9 @@ class KeyList:
             if is_at_top := is_at_top and not shard and bool(_HEADING.fullmatch(line)):
                 self._headings.update(_list_possible_keys(line))
             if shard:
-                self._add_key(shard, key)
+                plain = strip_quotes(key)  # The quotes may or may not belong to the key.
+                self._unmatched_by_shard.setdefault(shard, set()).add(plain)
+                self._keys_by_shard.setdefault(shard, {}).update({plain: plain, key: plain})
             else:
                 self._add_path(line)
 
@@ -91,12 +93,6 @@ class KeyList:
                     yield path
         for shard, keys in self._unmatched_by_shard.items():
             yield from (f"{shard} {key}" for key in sorted(keys))
-
-    def _add_key(self, shard: str, raw_key: str) -> None:
-        """Register a line `<shard> <key>`. Quotes around the key may or may not belong to it."""
-        key = strip_quotes(raw_key)
-        self._unmatched_by_shard.setdefault(shard, set()).add(key)
-        self._keys_by_shard.setdefault(shard, {}).update({key: key, raw_key: key})
 
     def _add_path(self, line: str) -> None:
         """Register every sample key that a line with a path may stand for."""

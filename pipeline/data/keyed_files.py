@@ -19,6 +19,7 @@ from .byte_ranges import read_with_retries
 from .folder_form import is_folder_of_tars
 from .locations import to_local_path, translate_storage_errors
 from .members import read_sample_members
+from .parsing.text_reading import read_optional_file
 from .shard_index import ShardIndex
 from .shard_listing import is_directory
 from .shards import Shards
@@ -179,12 +180,3 @@ def stamp_folder(setting: str, url: str) -> str:
         files = fs.find(root, detail=True)
     stamps = sorted((path, get_file_stamp(info)) for path, info in files.items())
     return hashlib.sha256(repr(stamps).encode()).hexdigest()[:16]
-
-
-def read_optional_file(url: str) -> bytes | None:
-    """Return the content of a file, or None if it does not exist."""
-    fs, path = fsspec.core.url_to_fs(url)
-    try:
-        return bytes(fs.cat_file(path))  # type: ignore[arg-type]
-    except FileNotFoundError:
-        return None

@@ -49,14 +49,15 @@ def _describe_storage_error(error: Exception, option: str, url: str) -> str:
         return _describe_missing_file(error, option, url)
     if isinstance(error, ImportError):
         protocol = url.split("://")[0].rpartition("::")[2]
-        if extra := _EXTRA_BY_PROTOCOL.get(protocol):
-            return (
-                f"{url} needs a missing package, or a package that cannot be imported "
-                f"({format_one_line(error)}). Run `pip install 'pixel-quorum[{extra}]'`."
-            )
+        extra = _EXTRA_BY_PROTOCOL.get(protocol)
+        fix = (
+            f"Run `pip install 'pixel-quorum[{extra}]'`"
+            if extra
+            else "Install or repair that package"
+        )
         return (
             f"{url} needs a missing package, or a package that cannot be imported "
-            f"({format_one_line(error)}). Install or repair that package."
+            f"({format_one_line(error)}). {fix}."
         )
     if isinstance(error, IsADirectoryError | PermissionError | NotADirectoryError):
         reason = error.strerror or format_one_line(error)

@@ -86,8 +86,7 @@ def read_member_start(ref: SampleRef, name: str, n_bytes: int) -> bytes:
         return read_tar_members(ref.url, [(location[0], min(location[1], n_bytes))])[0]
     if not isinstance(location, WholeFile):
         return read_external_member(location)
-    fs, path = fsspec.core.url_to_fs(location.url)
-    return read_with_retries(partial(fs.cat_file, path, start=0, end=n_bytes), location.url)
+    return _read_file(location.url, start=0, end=n_bytes)
 
 
 def read_tar_members(url: str, spans: list[tuple[int, int]]) -> list[bytes]:
@@ -121,7 +120,7 @@ def read_external_member(location: WholeFile | TableCell | bytes) -> bytes:
     if isinstance(location, bytes):
         return location
     if isinstance(location, WholeFile):
-        return read_with_retries(lambda: _read_whole_file(location.url), location.url)
+        return _read_file(location.url)
     return _read_table_cell(location)
 
 
@@ -166,11 +165,10 @@ def _read_url_range(url: str, start: int, end: int) -> bytes:
     return read_range(fs, path, start, end)
 
 
-def _read_whole_file(url: str) -> bytes:
-    """Make one attempt to read a whole file."""
+def _read_file(url: str, **span: int) -> bytes:
+    """Read a file or a span of it, and retry while the storage fails."""
     fs, path = fsspec.core.url_to_fs(url)
-    content: Any = fs.cat_file(path)
-    return content
+    return read_with_retries(partial(fs.cat_file, path, **span), url)
 
 
 def _read_table_cell(cell: TableCell) -> bytes:

@@ -20,7 +20,9 @@ from .archives.archived_folder import ArchivedFolder, find_archived_folder
 from .archives.cache import ArchiveCache
 from .description import SourceDescription
 from .file_types import ANNOTATION_SUFFIXES
+from .folder_form import list_unread_files
 from .folders.folder_layout import FolderLayout
+from .folders.path_conventions import find_splits_in_names, is_same_split
 from .listings import shared_listing
 from .locations import to_local_path
 from .members import read_sample_members
@@ -29,6 +31,7 @@ from .samples import SampleRef
 from .shard_index import ShardIndex
 from .shard_listing import (
     derive_shard_names,
+    describe_declared_tars,
     find_tars_below,
     is_directory,
     list_declared_tars,
@@ -37,7 +40,6 @@ from .shard_options import ShardOptions
 from .split_columns import (
     SPLIT_SEPARATOR,
 )
-from .tar_description import describe_tars
 
 LOCAL_READ_THREADS = 8
 """The number of parallel reads on a disk, which a few requests keep busy."""
@@ -94,18 +96,7 @@ class ShardSource(ShardOptions):
 
     def describe_source(self, indexes: Sequence[ShardIndex]) -> SourceDescription:
         """Describe the dataset from the result of `index_first_shards` alone."""
-        first = np.arange(min(1, len(indexes[0])))
-        description = describe_tars(
-            {shard.name: shard.url for shard in self._list_shards()},
-            directory=self._get_single_directory(),
-            split=self.split,
-            first_record={
-                name: next(iter(read_json_fields(indexes[0], first, name)), None)
-                for name in ("split", "boxes")
-            },
-            warnings=[index.skipped_files_warning for index in indexes],
-        )
-        description = self.describe_archives(description)
+        description = self.describe_archives(self._describe_tars(indexes))
         if layout := self.get_folder_layout():
             splits = Counter(image.split for image in layout.images)
             return replace(description, n_images=len(layout.images), splits=splits)
@@ -130,6 +121,34 @@ class ShardSource(ShardOptions):
             unread = [file for file in files if not file.name.endswith(ANNOTATION_SUFFIXES)]
             description = replace(description, left_out=unread)
         return self._attached_boxes.extend_description(description)
+
+    def _describe_tars(self, indexes: Sequence[ShardIndex]) -> SourceDescription:
+        """Describe the tars from their names, their manifest and their first sample.
+
+        Splits and boxes are counted only if a manifest counts them.
+        """
+        urls, directory = self.urls(), self._get_single_directory()
+        first = np.arange(min(1, len(indexes[0])))
+        first_split, first_boxes = (
+            next(iter(read_json_fields(indexes[0], first, name)), None)
+            for name in ("split", "boxes")
+        )
+        declared = describe_declared_tars(directory) if directory else SourceDescription()
+        if self.split and declared.splits:
+            sizes = (n for name, n in declared.splits.items() if is_same_split(name, self.split))
+            declared = replace(declared, n_images=next(sizes, None))
+        splits = declared.splits or find_splits_in_names(urls)
+        if not splits and first_split:
+            splits = {f"in the samples' JSON, such as {first_split}": None}
+        path = to_local_path(directory) if directory else None
+        return replace(
+            declared,
+            form=f"{len(urls):,} tar{'s' if len(urls) > 1 else ''}",
+            splits=splits,
+            box_source="the samples' JSON" if first_boxes else "",
+            left_out=list_unread_files(path, urls, "tars") if path else [],
+            notes=[x.skipped_files_warning for x in indexes if x.skipped_files_warning][:1],
+        )
 
     def _list_shards(self) -> list[ShardLocation]:
         """Expand the setting `shards` into individual tars, keeping their order."""

@@ -33,8 +33,12 @@ from .packers.entries import Entry, Reader, count_entries
 from .packers.image_files import ImageFiles
 from .packers.inspection import PlannedSample, format_missing_images, inspect_entries
 from .packers.list_formats import LIST_SUFFIXES
-from .packers.metadata_lists import CombinedLists, find_metadata_lists
-from .packers.stray_lists import explain_stray_lists, list_unlisted_images
+from .packers.metadata_lists import (
+    CombinedLists,
+    explain_stray_lists,
+    find_metadata_lists,
+    list_unlisted_images,
+)
 from .patterns import expand_braces, is_glob_pattern
 from .samples import SampleRef
 from .shard_index import ShardIndex, build_index_from_locations

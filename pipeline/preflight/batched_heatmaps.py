@@ -8,7 +8,7 @@ from torch import Tensor
 from ..attribution.methods import HeatMap, HeatmapProgram
 from ..attribution.methods.heatmaps import HeatmapRow
 from ..core.components.plugin_errors import is_plugin
-from ..core.system.random_state import seed_global_generators
+from ..core.system.torch_state import seed_global_generators
 from ..errors import UsageError
 from ..models import Model
 from ..models.layers import make_example_image

@@ -13,7 +13,7 @@ from ..analysis.report.tables import Table
 from ..core.components.options import read_options
 from ..core.storage import RowScope, RunView, Storage
 from ..core.storage.gaps import list_gaps
-from ..core.system.patience import announce_if_slow
+from ..core.system.terminal import announce_if_slow
 from ..data.listings import IMAGE_OPTIONS, share_listings
 from ..studies.base import AggregationOptions, StudySummary, registry
 from . import tracking

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.attribution.presets import SEARCH_PRESETS, load_method_settings
-from pixel_quorum.api.presets import load_preset_settings
 from pixel_quorum.core.components import build_component, compute_fingerprint, describe_component
 from pixel_quorum.data import get_dataset_fingerprint_settings
 from pixel_quorum.runtime.config import CONF_DIR
+from pixel_quorum.runtime.config.composition import load_preset
 from pixel_quorum.runtime.config.error_messages import read_experiment_jobs
 from pixel_quorum.studies.base.work import select_model_identity
 
@@ -44,7 +44,7 @@ def fingerprint_preset(preset: str) -> str:
     group, name = preset.split("/")
     if group == "methods" and name in SEARCH_PRESETS:
         return fingerprint_component(group, load_method_settings(name))
-    settings = load_preset_settings(group, name)
+    settings = load_preset(group, name)
     if group == "methods" and len(settings) > 1:
         return fingerprint_experiment({group: settings})
     return fingerprint_component(group, settings[name] if group == "methods" else settings)

@@ -14,8 +14,8 @@ import numpy as np
 from torch import Tensor, nn
 
 from ...core.components import suggest_names
-from ...core.system.random_state import seed_global_generators
 from ...core.system.signatures import read_parameters
+from ...core.system.torch_state import seed_global_generators
 from ...errors import UsageError
 from ...inference.engine import ForwardCounter, ObjectRows, Request
 from ...inference.engine.device import to_device, to_host

@@ -13,8 +13,7 @@ from torch import Tensor, nn
 from ...core.components.user_code import UserFunction
 from ...core.components.user_code.debugging import DEBUGGING_HINT, locate_own_lines, notice_error
 from ...core.system.error_messages import end_sentence, format_one_line
-from ...core.system.random_state import seed_global_generators
-from ...core.system.torch_state import preserve_torch_settings
+from ...core.system.torch_state import preserve_torch_settings, seed_global_generators
 from ...errors import UsageError
 from ...inference.engine import ForwardCounter, ObjectRows
 from ...inference.masking import WholeImageProgram

@@ -113,7 +113,7 @@ def get_argument_types(node: Mapping[str, Any], allowed: Sequence[str] = ()) -> 
 
     An argument without an annotation has `inspect.Parameter.empty`.
     """
-    parameters = _get_parameters(node, allowed)
+    parameters = read_parameters(import_component_class(node, "", allowed))
     return {name: parameter.annotation for name, parameter in parameters.items()}
 
 
@@ -121,7 +121,7 @@ def find_unknown_argument(
     node: Mapping[str, Any], allowed: Sequence[str] = ()
 ) -> tuple[str, list[str]] | None:
     """Return the first setting that a component rejects and the accepted names, or else None."""
-    parameters = _get_parameters(node, allowed)
+    parameters = read_parameters(import_component_class(node, "", allowed))
     unknown_key = _find_unknown_key([key for key in node if key != "_target_"], parameters)
     return None if unknown_key is None else (unknown_key, list(parameters))
 
@@ -140,13 +140,6 @@ def _check_class_path(path: Any, allowed: Sequence[str], full_key: str) -> None:
             f"{full_key}: {path} is not part of Pixel Quorum or of plugins={list(allowed)}. If you "
             "trust its package, add the package to plugins."
         )
-
-
-def _get_parameters(
-    node: Mapping[str, Any], allowed: Sequence[str]
-) -> Mapping[str, inspect.Parameter]:
-    """Check a component's settings, import its class and return the constructor's parameters."""
-    return read_parameters(import_component_class(node, "", allowed))
 
 
 def _find_unknown_key(

@@ -160,7 +160,8 @@ def check_limits(
         full_key = f"{prefix}.{field.name}".lstrip(".")
         if schema and isinstance(field.type, type) and dataclasses.is_dataclass(field.type):
             check_limits(value or {}, full_key, field.type, anywhere=anywhere)
-        limit = _get_limit(field)
+        is_choice = get_origin(field.type) is Literal
+        limit = one_of(*get_args(field.type)) if is_choice else field.metadata.get("limit")
         if limit is None or value is None or (limit.is_local and anywhere):
             continue
         if not limit.holds(value):
@@ -168,13 +169,6 @@ def check_limits(
             details = limit.explain(value) if limit.explain else ""
             message = f"{full_key}={text}: The value must be {limit.description}. {details}"
             raise UsageError(message.rstrip())
-
-
-def _get_limit(field: dataclasses.Field) -> Limit | None:
-    """Return the limit that a field's `Literal` type implies, or else the one that it declares."""
-    if get_origin(field.type) is Literal:
-        return one_of(*get_args(field.type))
-    return field.metadata.get("limit")
 
 
 class Component:

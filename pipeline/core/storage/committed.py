@@ -20,7 +20,6 @@ import pyarrow.compute as pc
 
 from . import parts
 from .directory import RunDir
-from .row_kind import RowKind
 
 WantedRows = Sequence[tuple[str, Any]]
 """The fingerprint and the value of the variant column for each row that a sample should have."""
@@ -98,16 +97,15 @@ class CommittedIndex:
         """
         variants = [variant for _, variant in wanted]
         wanted_orders = list(zip(order_fingerprints, variants, strict=False))
-        row_lookup = _PairLookup(run.kind, "fingerprint", wanted)
-        order_lookup = _PairLookup(run.kind, "order_fingerprint", wanted_orders)
+        variant_column = run.kind.variant_column
         columns = [*run.kind.identity_columns, "status"]
         if wanted_orders:
             columns.append("order_fingerprint")
 
         def index_part(name: str, table: pa.Table) -> dict[str, PartChunk]:
             """Return the relevant rows of a Parquet file by shard."""
-            wanted_R = row_lookup.find_indices(table)
-            order_for_R = order_lookup.find_indices(table)
+            wanted_R = _find_pairs(table, ["fingerprint", variant_column], wanted)
+            order_for_R = _find_pairs(table, ["order_fingerprint", variant_column], wanted_orders)
             return dict(_split_by_shard(PartRef(run.out, name), table, wanted_R, order_for_R))
 
         chunks: dict[str, list[PartChunk]] = defaultdict(list)
@@ -167,35 +165,13 @@ class CommittedIndex:
         return ShardRowStatus(row_counts_nW, failed_nW, order_part_nW, part_refs)
 
 
-class _PairLookup:
-    """Finds which of some (fingerprint, variant) pairs each row of a table has."""
-
-    def __init__(self, kind: RowKind, fingerprint_column: str, pairs: WantedRows):
-        self._columns = (fingerprint_column, kind.variant_column)
-        self._is_empty = not pairs
-        fingerprints = list(dict.fromkeys(fingerprint for fingerprint, _ in pairs))
-        variants = list(dict.fromkeys(variant for _, variant in pairs))
-        self._fingerprints = fingerprints
-        self._variants = variants
-        # The last row and the last column stand for values that occur in no pair.
-        self._pair_index = np.full((len(fingerprints) + 1, len(variants) + 1), -1, np.int16)
-        for index, (fingerprint, variant) in enumerate(pairs):
-            self._pair_index[fingerprints.index(fingerprint), variants.index(variant)] = index
-
-    def find_indices(self, table: pa.Table) -> np.ndarray:
-        """Return the index of each row's pair, or -1 if the row has none of the pairs."""
-        if self._is_empty:
-            return np.full(len(table), -1, np.int16)
-        fingerprint_column, variant_column = self._columns
-        fingerprint_R = _find_value_indices(table[fingerprint_column], self._fingerprints)
-        variant_R = _find_value_indices(table[variant_column], self._variants)
-        return self._pair_index[fingerprint_R, variant_R]
-
-
-def _find_value_indices(column: pa.ChunkedArray, values: Sequence[Any]) -> np.ndarray:
-    """Return the index in `values` of each entry of a column, or `len(values)` if it is absent."""
-    indices = pc.index_in(column, pa.array(values, column.type))
-    return np.asarray(pc.fill_null(indices, len(values)))
+def _find_pairs(table: pa.Table, columns: Sequence[str], pairs: WantedRows) -> np.ndarray:
+    """Return the index in `pairs` of each row's fingerprint and variant, or -1 if it is absent."""
+    if not pairs:
+        return np.full(len(table), -1, np.int16)
+    indices = {(fingerprint, variant): i for i, (fingerprint, variant) in enumerate(pairs)}
+    distinct, distinct_R = parts.find_distinct_rows(table, columns)
+    return np.array([indices.get(pair, -1) for pair in distinct], np.int16)[distinct_R]
 
 
 def _split_by_shard(

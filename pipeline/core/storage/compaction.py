@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.parquet as pq
 
 from . import parts
 from .directory import RunDir
@@ -163,7 +162,8 @@ def read_part_summary(run: RunDir, path: str) -> PartSummary:
         provenance, footer = parts.read_footer(parquet.schema_arrow), parquet.metadata
     row_groups = [footer.row_group(i) for i in range(footer.num_row_groups)]
     # Parts are sorted, so the first row group holds the smallest shard and key.
-    minima = _read_column_minima(row_groups[0]) if row_groups else {}
+    columns = [group.column(i) for group in row_groups[:1] for i in range(group.num_columns)]
+    minima = {x.path_in_schema: str(x.statistics.min) for x in columns if x.statistics is not None}
     return PartSummary(
         name=posixpath.basename(path),
         provenance=provenance,
@@ -171,16 +171,6 @@ def read_part_summary(run: RunDir, path: str) -> PartSummary:
         rows=footer.num_rows,
         bytes=sum(row_group.total_byte_size for row_group in row_groups),
     )
-
-
-def _read_column_minima(row_group: pq.RowGroupMetaData) -> dict[str, str]:
-    """Return, as text, the smallest value of each column of a row group that has statistics."""
-    columns = [row_group.column(i) for i in range(row_group.num_columns)]
-    return {
-        column.path_in_schema: str(column.statistics.min)
-        for column in columns
-        if column.statistics is not None
-    }
 
 
 def _compress(table: pa.Table) -> pa.Table:

@@ -217,18 +217,11 @@ def _is_already_exists_error(error: BaseException | None) -> bool:
     AWS names the condition that failed, other stores only send an HTTP status, and each client has
     its own exception type.
     """
-    while error is not None:
-        if _collect_error_codes(error) & _ALREADY_EXISTS_CODES:
-            return True
-        error = error.__cause__
-    return False
-
-
-def _collect_error_codes(error: BaseException) -> set[str]:
-    """Collect the status codes and error codes from wherever storage clients put them."""
+    if error is None:
+        return False
     codes = [getattr(error, name, None) for name in ("code", "status", "status_code", "error_code")]
-    response = getattr(error, "response", None)
-    if isinstance(response, dict):
+    if isinstance(response := getattr(error, "response", None), dict):
         codes.append(response.get("ResponseMetadata", {}).get("HTTPStatusCode"))
         codes.append(response.get("Error", {}).get("Code"))
-    return {str(code) for code in codes}
+    is_refusal = not _ALREADY_EXISTS_CODES.isdisjoint(map(str, codes))
+    return is_refusal or _is_already_exists_error(error.__cause__)

@@ -10,7 +10,7 @@ holder of the directory's lock may change anything. Every step can be repeated a
 import hashlib
 import json
 import posixpath
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 
 import pyarrow as pa
@@ -124,7 +124,11 @@ class VersionRecord:
     def restore(self, version: RowVersion) -> None:
         """Move the shelved rows of a version back. It must already be saved as current."""
         shelf = self.open_shelf(version)
-        _move_parts(shelf, shelf.list_parts(), self._run)
+        # The parts keep their names, so that a repetition adds no rows.
+        shelf.map_part_paths(
+            lambda path: shelf.move(path, self._run.get_part_path(posixpath.basename(path))),
+            shelf.list_parts(),
+        )
 
     def lend_orders(self, version: RowVersion) -> None:
         """Copy shelved rows to the results, so that an edited metric can score their orders.
@@ -178,13 +182,6 @@ class VersionRecord:
                 replace_parts(
                     run, [name], extract_rows(run.read_part(path), kept) if kept else None
                 )
-
-
-def _move_parts(source: RunDir, names: Sequence[str], destination: RunDir) -> None:
-    """Move parts under their own names, so that a repetition adds no rows."""
-    source.map_part_paths(
-        lambda path: source.move(path, destination.get_part_path(posixpath.basename(path))), names
-    )
 
 
 def _write_part(run: RunDir, rows: pa.Table) -> None:

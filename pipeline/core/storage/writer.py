@@ -174,7 +174,8 @@ def recover_staging(run: RunDir) -> int:
         run.move(run.path("staging", run.kind.folder, name), run.get_part_path(part))
     writers = _filter_writer_names(names)
     for writer in writers:
-        was_closed = _is_closed(run, writer)
+        _, claims = staging.list_staged_files(run, writer)
+        was_closed = not claims or staging.read_claim(run, writer, claims[-1]).get("closed")
         take_over_writer(run, writer)
         if was_closed:
             remove_writer(run, writer)
@@ -195,14 +196,6 @@ def iter_staged_paths(run: RunDir) -> Iterator[str]:
 def _filter_writer_names(names: Sequence[str]) -> list[str]:
     """Keep the names in the staging directory that are writers' directories rather than files."""
     return [name for name in names if re.fullmatch("[0-9a-f]{12}", name)]
-
-
-def _is_closed(run: RunDir, writer: str) -> bool:
-    """Return whether a writer has no claim left, or its latest claim forbids further rows."""
-    _, claim_numbers = staging.list_staged_files(run, writer)
-    if not claim_numbers:
-        return True
-    return bool(staging.read_claim(run, writer, claim_numbers[-1]).get("closed"))
 
 
 def _complete_claim(

@@ -105,7 +105,9 @@ class WrittenFiles:
             for path in (f"{folder}/{receipt}" for folder in RECEIPT_FOLDERS):
                 if self._read(path) is not None:
                     return path, False
-            if not self._exists(name) or receipt in self._list_earlier_receipts():
+            path = self._storage.path(name)
+            self._storage.fs.invalidate_cache(posixpath.dirname(path))
+            if not self._storage.fs.isfile(path) or receipt in self._list_earlier_receipts():
                 return None, False
         return None, not is_earlier_output(name, self._read)
 
@@ -146,11 +148,6 @@ class WrittenFiles:
         with suppress(NotADirectoryError):
             return self._storage.list_names(*filter(None, [folder]))
         return []
-
-    def _exists(self, name: str) -> bool:
-        path = self._storage.path(name)
-        self._storage.fs.invalidate_cache(posixpath.dirname(path))
-        return self._storage.fs.isfile(path)
 
     def _read(self, name: str) -> bytes | None:
         with suppress(FileNotFoundError, IsADirectoryError, NotADirectoryError):

@@ -19,7 +19,9 @@ def group_failure_reasons(failures: Mapping[str, int]) -> list[tuple[str, Counte
     """
     groups: dict[str, Counter[str]] = {}
     for reason, n_rows in failures.items():
-        groups.setdefault(_generalize_reason(reason), Counter())[reason] += n_rows
+        pattern = re.sub(r"'[^']*'|\"[^\"]*\"|\S*/\S*", "...", format_one_line(reason))
+        pattern = re.sub(r"\b0x[0-9a-f]+\b|\b\d+(\.\d+)?\b", "#", pattern)
+        groups.setdefault(_truncate(pattern), Counter())[reason] += n_rows
     return sorted(groups.items(), key=lambda group: -group[1].total())
 
 
@@ -50,12 +52,6 @@ def _format_group(counts: Counter[str]) -> str:
     suffix = " similar" if len(counts) > 1 else ""
     text = _truncate(format_one_line(example).removesuffix("."))
     return f"{text} ({counts.total()}{suffix})"
-
-
-def _generalize_reason(reason: str) -> str:
-    """Replace the quoted text, paths and numbers in a message, which differ between images."""
-    pattern = re.sub(r"'[^']*'|\"[^\"]*\"|\S*/\S*", "...", format_one_line(reason))
-    return _truncate(re.sub(r"\b0x[0-9a-f]+\b|\b\d+(\.\d+)?\b", "#", pattern))
 
 
 def _truncate(text: str) -> str:

@@ -1,9 +1,11 @@
-"""Make standard output and standard error safe for long-running commands."""
+"""Make standard output and standard error safe for long-running commands, and report delays."""
 
 import os
 import sys
+import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, TextIO
 
@@ -11,6 +13,7 @@ from .credentials import redact_secrets
 
 SLOW_STEP_S = 3.0
 PROGRESS_INTERVAL_S = 10.0
+SILENT_S = 3.0
 
 
 class ProgressLines:
@@ -27,6 +30,22 @@ class ProgressLines:
         if now >= self._due_at and share < 1:
             print(f"{step}: {share:.0%} ...", file=sys.stderr, flush=True)
             self._due_at = now + PROGRESS_INTERVAL_S
+
+
+@contextmanager
+def announce_if_slow(message: str, file: TextIO | None = None) -> Iterator[None]:
+    """Print a message once a block has run for a few seconds."""
+
+    def announce() -> None:  # The API recognises our output by the module that prints it.
+        print(message, file=file, flush=True)
+
+    timer = threading.Timer(SILENT_S, announce)
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+        timer.join()
 
 
 def guard_output() -> None:

@@ -1,14 +1,16 @@
-"""Change PyTorch's process-wide settings for a while, and restore them exactly.
+"""Change PyTorch's process-wide settings and random generators for a while, and restore them.
 
 This module imports PyTorch, so commands must import it lazily.
 """
 
+import random
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from threading import Lock
 from typing import Any
 
+import numpy as np
 import torch
 
 
@@ -51,6 +53,25 @@ class SharedSetting[Value]:
             self._applied = latest
             if latest:
                 self._undo = self._apply(latest[0])
+
+
+@contextmanager
+def seed_global_generators(seed: int, device: torch.device | str = "cpu") -> Iterator[None]:
+    """Seed the generators of Python, NumPy and PyTorch for a block, and then restore them."""
+    device = torch.device(device)
+    python_state, numpy_state = random.getstate(), np.random.get_state()
+    is_cpu = device.type == "cpu"
+    with torch.random.fork_rng([] if is_cpu else [device], device_type=device.type):
+        random.seed(seed)
+        np.random.seed(seed)
+        torch.default_generator.manual_seed(seed)
+        if not is_cpu:
+            torch.get_device_module(device).manual_seed(seed)
+        try:
+            yield
+        finally:
+            random.setstate(python_state)
+            np.random.set_state(numpy_state)
 
 
 @contextmanager

@@ -1,6 +1,6 @@
 """Read bounding boxes in the usual annotation formats, and attach them to a dataset's samples.
 
-Each format has a module that returns a `BoxSet`. `sources` chooses the format and finds
+Each format has a reader that returns a `BoxSet`. `sources` chooses the format and finds
 annotations beside the images, and `attachment` adds the boxes to the samples' JSON members. No
 image is decoded here: `players.bounding_boxes` fits the boxes to an image once it has been read.
 

@@ -1,19 +1,23 @@
-"""Recognise and read the formats that belong to one labelling tool."""
+"""Recognise and read the formats that each belong to one labelling tool."""
 
+import json
+import math
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
+from xml.etree.ElementTree import Element
 
 from ...errors import UsageError
+from ..folders.path_matching import find_split_in_path
 from ..packers.boxes.coordinates import BoxConvention, convert_to_corners
-from ..packers.boxes.records import BoxSet
+from ..packers.boxes.records import BoxSet, ImageBoxes, parse_image_size
+from ..packers.entries import Box
+from ..packers.lines import read_annotation_text
 from ..parsing.text_reading import read_text_start
-from .create_ml import add_create_ml_file
-from .cvat import add_cvat_file
-from .fiftyone import add_fiftyone_file
 from .label_studio import add_label_studio_file
-from .labelme import add_labelme_file
+from .shapes import enclose_ellipse, enclose_points, enclose_rectangle
+from .voc import parse_xml
 
 _SNIFFED_BYTES = 256 * 1024
 
@@ -32,6 +36,110 @@ class Tool(NamedTuple):
     markers: tuple[bytes, ...]
     add_file: Callable[[BoxSet, Path, Path], None]
     units: str = "pixels"
+
+
+def add_cvat_file(box_set: BoxSet, file: Path, root: Path) -> None:
+    """Add the images of a file of "CVAT for images". Tags, points and skeletons are skipped."""
+    content = parse_xml(file)
+    if content.find("track") is not None:
+        raise ValueError('It has the tracks of "CVAT for video" instead of "CVAT for images"')
+    box_set.declared_classes += [name.text or "" for name in content.findall("meta//label/name")]
+    for item in content.findall("image"):
+        image = ImageBoxes(
+            names=(item.attrib["name"],),
+            split=find_split_in_path(item.get("subset", "")),
+            size=parse_image_size(item.get("width"), item.get("height")),
+        )
+        for shape in item:
+            if shape.tag == "cuboid":
+                image.problem = "CVAT's cuboids are not supported. Draw a box around the object."
+            elif corners := _enclose_shape(shape):
+                image.add_box(corners, shape.get("label"))
+        box_set.images.append(image)
+
+
+def _enclose_shape(shape: Element) -> Box | None:
+    """Return the corners around a shape, or None if it marks no region."""
+    degrees = float(shape.get("rotation", 0))
+    if shape.tag == "box":
+        return enclose_rectangle(_read_numbers(shape, "xtl", "ytl", "xbr", "ybr"), degrees)
+    if shape.tag == "ellipse":
+        return enclose_ellipse(*_read_numbers(shape, "cx", "cy", "rx", "ry"), degrees)
+    if shape.tag in ("polygon", "polyline"):
+        return enclose_points(shape.attrib["points"].replace(";", ",").split(","))
+    if shape.tag == "mask":
+        left, top, width, height = _read_numbers(shape, "left", "top", "width", "height")
+        return left, top, left + width, top + height
+    return None
+
+
+def _read_numbers(shape: Element, *names: str) -> Box:
+    """Return four attributes of a shape as numbers."""
+    first, second, third, fourth = (float(shape.attrib[name]) for name in names)
+    return first, second, third, fourth
+
+
+def add_labelme_file(box_set: BoxSet, file: Path, root: Path) -> None:
+    """Add the one image of a file, named first after the file, as `imagePath` may be stale."""
+    content = json.loads(read_annotation_text(file))
+    relative = file.relative_to(root)
+    image = ImageBoxes(
+        names=(relative.with_suffix("").as_posix(), str(content["imagePath"])),
+        split=find_split_in_path(f"{root.name}/{relative.parent}"),
+        size=parse_image_size(content.get("imageWidth"), content.get("imageHeight")),
+    )
+    for shape in content["shapes"]:
+        kind, points = shape.get("shape_type"), shape["points"]
+        if kind == "circle":
+            (x, y), radius = points[0], math.dist(*points)
+            image.add_box(enclose_ellipse(x, y, radius, radius, 0), shape["label"])
+        elif points and kind not in ("point", "points"):
+            image.add_box(enclose_points(points), shape["label"])
+    box_set.images.append(image)
+
+
+def add_create_ml_file(box_set: BoxSet, file: Path, root: Path) -> None:
+    """Add the images of a file, as Roboflow exports it. It places a box by its centre."""
+    for item in json.loads(read_annotation_text(file)):
+        image = ImageBoxes(names=(item["image"],), split=find_split_in_path(file.parent.name))
+        for annotation in item["annotations"]:
+            box = annotation["coordinates"]
+            x, y, width, height = (float(box[name]) for name in ("x", "y", "width", "height"))
+            corners = enclose_points([x - width / 2, y - height / 2, x + width / 2, y + height / 2])
+            image.add_box(corners, annotation["label"])
+        box_set.images.append(image)
+
+
+def add_fiftyone_file(box_set: BoxSet, file: Path, root: Path) -> None:
+    """Add the images of a `labels.json` or `samples.json`, whose boxes are in fractions."""
+    content = json.loads(read_annotation_text(file))
+    classes = content.get("classes") or []
+    box_set.declared_classes += classes
+    by_path = _select_detections(content["samples"]) if "samples" in content else content["labels"]
+    for path, detections in by_path.items():
+        image = ImageBoxes(names=(path,))
+        for detection in detections or []:
+            left, top, width, height = detection["bounding_box"]
+            label = detection.get("label")
+            box_class = classes[label] if classes and isinstance(label, int) else label
+            image.add_box((left, top, left + width, top + height), box_class)
+        box_set.images.append(image)
+
+
+def _select_detections(samples: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    """Return, by path, the detections of the field `ground_truth` or of the only such field."""
+    fields = {
+        name
+        for sample in samples
+        for name, value in sample.items()
+        if isinstance(value, dict) and "detections" in value
+    }
+    if len(fields) != 1 and "ground_truth" not in fields:
+        raise ValueError(
+            f"It needs one field of detections or a field ground_truth, but has {sorted(fields)}"
+        )
+    field = "ground_truth" if "ground_truth" in fields else fields.pop()
+    return {sample["filepath"]: (sample.get(field) or {}).get("detections") for sample in samples}
 
 
 TOOLS = (

@@ -81,18 +81,14 @@ def _read_image(annotation: ElementTree.Element, file: Path, root: Path) -> Imag
                 f"{file}: Expected a bndbox with numbers in xmin, ymin, xmax and ymax for object "
                 f"{number}, but found {texts}. Correct the file."
             ) from None
-        if degrees := _read_rotation(item, file):
+        with translate_errors(f"{file} has an invalid rotation", "Give the angle in degrees."):
+            # CVAT gives a rotated box this attribute.
+            degrees = float(_get_text(item, "attributes/attribute[name='rotation']/value") or 0)
+        if degrees:
             left, top, right, bottom = corners
             corners = enclose_rectangle((left, top, right, bottom), degrees)
         image.add_box(corners, flatten_whitespace(_get_text(item, "name")) or None)
     return image
-
-
-def _read_rotation(item: ElementTree.Element, file: Path) -> float:
-    """Return the angle that CVAT gives a rotated box as an attribute, or 0."""
-    text = _get_text(item, "attributes/attribute[name='rotation']/value")
-    with translate_errors(f"{file} has an invalid rotation", "Give the angle in degrees."):
-        return float(text or 0)
 
 
 def _get_text(element: ElementTree.Element, path: str) -> str:

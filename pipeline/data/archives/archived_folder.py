@@ -103,13 +103,19 @@ class ArchivedFolder:
             for name in listing.keys.to_pylist()
             if ".." in name.split("/")
         ]
+        empty = [
+            LeftOutFile(path, "an empty file")
+            for files in self._all_files.values()
+            for path, ref in files.items()
+            if _is_empty_image(ref)
+        ]
         n_archives = len(self.listings)
         return replace(
             description,
             form="a folder in an archive"
             if n_archives == 1
             else f"folders in {n_archives} archives",
-            left_out=[*left_out, *outside, *self._empty_images],
+            left_out=[*left_out, *outside, *empty],
             notes=notes,
         )
 
@@ -142,16 +148,6 @@ class ArchivedFolder:
             shard: {path: ref for path, ref in files.items() if not _is_empty_image(ref)}
             for shard, files in self._all_files.items()
         }
-
-    @property
-    def _empty_images(self) -> list[LeftOutFile]:
-        """The image files without content, which are left out as they are in a folder."""
-        return [
-            LeftOutFile(path, "an empty file")
-            for files in self._all_files.values()
-            for path, ref in files.items()
-            if _is_empty_image(ref)
-        ]
 
     @cached_property
     def _all_files(self) -> dict[str, dict[str, SampleRef]]:

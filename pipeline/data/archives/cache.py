@@ -34,8 +34,14 @@ from ..samples import SampleRef, StorageUnavailableError
 from ..shard_index import ShardIndex
 from ..tar.tar_headers import detect_compression, walk_tar
 from ..tar.tar_index import load_tar_index
-from .conversion import DAMAGE_ERRORS, CopyWriter, check_complete_tar, convert_stream, convert_zip
-from .size_limit import SizeLimit
+from .conversion import (
+    DAMAGE_ERRORS,
+    CopyWriter,
+    SizeLimit,
+    check_complete_tar,
+    convert_stream,
+    convert_zip,
+)
 from .streams import SourceVersion, StreamFailedError, inspect_source, open_stream
 
 logger = logging.getLogger(__name__)
@@ -189,7 +195,9 @@ class ArchiveCache:
             directory.parent,
             limit.total_gb,
         )
-        _remove_files(directory)
+        for path in directory.iterdir():  # An outdated copy, or the remains of a killed process.
+            if path.name != _LOCK_FILE:
+                path.unlink(missing_ok=True)
         partial = directory / _PARTIAL_FILE
         try:
             with open(partial, "wb") as file, _show_progress(source, version.size) as bar:
@@ -308,13 +316,6 @@ def _translate_transfer_errors(source: str, directory: Path) -> Iterator[None]:
             f"dataset.shards: {name} cannot be unpacked, because it is incomplete or damaged "
             f"({format_one_line(error)}). Download or create the archive again."
         ) from None
-
-
-def _remove_files(directory: Path) -> None:
-    """Remove an outdated copy and the remains of killed processes from a locked directory."""
-    for path in directory.iterdir():
-        if path.name != _LOCK_FILE:
-            path.unlink(missing_ok=True)
 
 
 def _show_progress(source: str, total_bytes: int | None) -> tqdm:

@@ -1,14 +1,16 @@
-"""Write the members of a compressed tar or of a zip into a plain tar.
+"""Write the members of a compressed tar or of a zip into a plain tar, within a size limit.
 
 Nothing is extracted. The names of members only ever appear inside the plain tar, so a name such as
 `../x` or a link cannot make a file appear anywhere else.
 """
 
 import bz2
+import errno
 import gzip
 import hashlib
 import io
 import lzma
+import os
 import shutil
 import stat
 import struct
@@ -18,6 +20,7 @@ import zlib
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any
 
@@ -26,7 +29,6 @@ import pyarrow as pa
 from ...errors import UsageError
 from ..byte_ranges import open_range_reader
 from ..tar.tar_headers import DamagedTarError, detect_compression, pad_to_block, walk_tar
-from .size_limit import SizeLimit
 
 CHUNK_BYTES = 1 << 16
 DAMAGE_ERRORS = (OSError, EOFError, zlib.error, lzma.LZMAError, zipfile.BadZipFile, pa.ArrowInvalid)
@@ -42,6 +44,55 @@ _ZIP_UTF8_FLAG = 0x800
 _ZIP_UNICODE_PATH_FIELD = 0x7075
 _ZIP_METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA)
 _MAX_LINK_BYTES = 4096
+GB = 10**9
+DEFAULT_CACHE_GB = 100
+MAX_DEFAULT_EXPANSION = 100
+"""By default, an archive may unpack to 1 GB or to this multiple of its size, whichever is more."""
+
+
+@dataclass(kw_only=True)
+class SizeLimit:
+    """The space that the copy of one archive may take.
+
+    Attributes:
+        name: The name of the archive in messages.
+        directory: The directory into which the copy is written.
+        used_bytes: The size of the copies of the dataset's other archives.
+        source_bytes: The size of the archive. If that is unknown, the bytes read so far.
+    """
+
+    name: str
+    directory: Path
+    cache_gb: float | None
+    used_bytes: int
+    source_bytes: int
+
+    @property
+    def total_gb(self) -> float:
+        """The limit for all archives of the dataset together."""
+        return DEFAULT_CACHE_GB if self.cache_gb is None else self.cache_gb
+
+    def check(self, n_bytes: int) -> None:
+        """Raise UsageError if a copy of this size exceeds the limit."""
+        if self.used_bytes + n_bytes > self.total_gb * GB:
+            others = ", together with the archives before it," if self.used_bytes else ""
+            raise UsageError(
+                f"dataset.cache_gb={self.total_gb:g}: {self.name}{others} unpacks to at least "
+                f"{(self.used_bytes + n_bytes) / GB:,.3g} GB, which exceeds the size limit of the "
+                f"cache. Raise dataset.cache_gb if {self.directory.parent} has enough room."
+            )
+        if self.cache_gb is None and n_bytes > max(GB, MAX_DEFAULT_EXPANSION * self.source_bytes):
+            raise UsageError(
+                f"dataset.cache_gb=null: {self.name} unpacks to at least {n_bytes / GB:,.3g} GB, "
+                f"which exceeds the size limit of {MAX_DEFAULT_EXPANSION} times the compressed "
+                "size. Images rarely compress so well. If you trust the archive, set "
+                f"dataset.cache_gb={DEFAULT_CACHE_GB} or another limit in GB."
+            )
+
+    def check_free_space(self, n_bytes: int) -> None:
+        """Raise the OSError of a full disk before writing, if the cache has fewer bytes free."""
+        if n_bytes > shutil.disk_usage(self.directory).free:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
 class CopyWriter:

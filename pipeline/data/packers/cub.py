@@ -46,7 +46,10 @@ class Cub:
             (build_choice_parser("0", "1"),),
             "<image id> <1 for train, 0 for test>",
         )
-        boxes = _read_boxes(root / "bounding_boxes.txt")
+        boxes = None
+        if (box_file := root / "bounding_boxes.txt").exists():
+            expected = "<image id> <x> <y> <width> <height>"
+            boxes = read_keyed_annotations(box_file, (parse_number,) * 4, expected)
         class_ids = [int(class_id) for class_id in _read_classes(root).rows]
         for image_id, row in images.rows.items():
             (path,) = row.values
@@ -69,13 +72,6 @@ class Cub:
         """Return the species in classes.txt, without their numbers and underscores."""
         rows = _read_classes(require_directory(self.root)).rows.values()
         return [re.sub(r"^[0-9]+\.", "", row.values[0]).replace("_", " ") for row in rows]
-
-
-def _read_boxes(path: Path) -> KeyedAnnotations | None:
-    """Read each image's box, or return None if the file does not exist."""
-    if not path.exists():
-        return None
-    return read_keyed_annotations(path, (parse_number,) * 4, "<image id> <x> <y> <width> <height>")
 
 
 def _read_classes(root: Path) -> KeyedAnnotations:

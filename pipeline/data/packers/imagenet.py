@@ -92,7 +92,12 @@ class ImageNet:
         if self.val is None:
             return
         val_directory = require_directory(root / self.val, "source.val")
-        truth = self._read_ground_truth(root)
+        if self.truth is None:
+            truth = {}
+        elif Path(self.truth).suffix.lower() == ".csv":
+            truth = _read_solution_csv(root / self.truth)
+        else:
+            truth = _read_ground_truth_lines(root / self.truth, root, self.synsets)
         if list_subdirectories(val_directory):
             yield from self._read_class_directories(val_directory, "validation", truth)
         else:
@@ -184,15 +189,6 @@ class ImageNet:
             wordnet_id, synonyms = match.groups()
             names[wordnet_id] = flatten_whitespace(synonyms or wordnet_id).split(",")[0]
         return names
-
-    def _read_ground_truth(self, root: Path) -> _GroundTruth:
-        """Read the file that `truth` names, or return an empty mapping if it is not set."""
-        if self.truth is None:
-            return {}
-        path = root / self.truth
-        if path.suffix.lower() == ".csv":
-            return _read_solution_csv(path)
-        return _read_ground_truth_lines(path, root, self.synsets)
 
 
 def _read_ground_truth_lines(path: Path, root: Path, synsets: str | None) -> _GroundTruth:

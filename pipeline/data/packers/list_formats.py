@@ -53,19 +53,14 @@ def read_as_csv_text(
         )
     text = read_annotation_text(path, encoding=encoding, option=option)
     if suffix == ".json":
-        return _convert_json_list(path, text)
+        expected = "a list with one object per image"
+        records = _parse_json(path, 1, text, list, expected)
+        if not all(isinstance(record, dict) for record in records):
+            raise build_line_error(path, 1, text, expected)
+        return _format_as_csv(records)
     if suffix in (".txt", ".lst"):
         return _convert_path_lines(text, has_label_sets)
     return text
-
-
-def _convert_json_list(path: Path, text: str) -> str:
-    """Convert a JSON list with one object per image to CSV. Other text raises UsageError."""
-    expected = "a list with one object per image"
-    records = _parse_json(path, 1, text, list, expected)
-    if not all(isinstance(record, dict) for record in records):
-        raise build_line_error(path, 1, text, expected)
-    return _format_as_csv(records)
 
 
 def _convert_path_lines(text: str, has_label_sets: bool) -> str:

@@ -1,6 +1,5 @@
 """Open a list of images, and find the columns that have a meaning."""
 
-from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
@@ -39,7 +38,9 @@ def read_list_table(
     if "label" not in known_columns and (name := find_label_column(other_columns)):
         known_columns["label"] = other_columns.pop(name)
     if "split" not in known_columns:
-        known_columns |= _find_split_column(table, other_columns.values())
+        records = ({name: fields[i] for name, i in other_columns.items()} for _, fields in table)
+        if name := find_split_column(collect_column_values(records if other_columns else ())):
+            known_columns["split"] = other_columns[name]
     return replace(table, known_columns=known_columns, other_columns=other_columns)
 
 
@@ -71,11 +72,3 @@ def find_list_header(
     known_columns = dict(table.known_columns)
     known_columns["path"] = known_columns.pop(needed)
     return replace(table, known_columns=known_columns)
-
-
-def _find_split_column(table: SourceTable, columns: Iterable[int]) -> dict[str, int]:
-    """Return `split` with the first of these columns whose values are splits, or nothing."""
-    names = {table.header[column]: column for column in columns}
-    records = ({name: fields[column] for name, column in names.items()} for _, fields in table)
-    name = find_split_column(collect_column_values(records if names else ()))
-    return {} if name is None else {"split": names[name]}

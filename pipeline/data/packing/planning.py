@@ -87,7 +87,13 @@ def plan_packing(
     """
     check_file_name_part("dataset.name", name)
     class_names = reader.class_names()
-    samples_by_split, missing = _collect_samples(reader, class_names, on_progress)
+    samples_by_split: dict[str, list[PlannedSample]] = {}
+    missing: list[Entry] = []
+    for item in inspect_entries(reader, class_names, on_progress):
+        if isinstance(item, Entry):
+            missing.append(item)
+        else:
+            samples_by_split.setdefault(item.entry.split, []).append(item)
     if missing and not samples_by_split:
         raise UsageError(format_missing_images(missing))
     if missing and not skip_missing:
@@ -105,20 +111,6 @@ def plan_packing(
         for number, group in enumerate(groups):
             shards.append(ShardPlan(f"{stem}-{number:06}.tar", split, group))
     return PackingPlan(name, shards, class_names, [str(entry.image) for entry in missing])
-
-
-def _collect_samples(
-    reader: Reader, class_names: Sequence[str], on_progress: Callable[[int], None]
-) -> tuple[dict[str, list[PlannedSample]], list[Entry]]:
-    """Return the samples of each split, and the entries whose images do not exist."""
-    samples_by_split: dict[str, list[PlannedSample]] = {}
-    missing: list[Entry] = []
-    for item in inspect_entries(reader, class_names, on_progress):
-        if isinstance(item, Entry):
-            missing.append(item)
-        else:
-            samples_by_split.setdefault(item.entry.split, []).append(item)
-    return samples_by_split, missing
 
 
 def _group_into_shards(

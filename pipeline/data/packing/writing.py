@@ -50,7 +50,12 @@ def pack_shards(
     with translate_errors(f"out={out.out} cannot be read", CHECK_PERMISSIONS):
         existing_files = set(out.list_names())
     tar_names = {shard.name for shard in plan.shards}
-    _check_no_foreign_tars(out, existing_files - tar_names)
+    # A glob would mix any other tar into the dataset.
+    if foreign := sorted(name for name in existing_files - tar_names if name.endswith(".tar")):
+        raise UsageError(
+            f"out={out.out}: {foreign[0]} is not part of this packing ({len(foreign)} such tars in "
+            "total). Remove these tars, or choose another out."
+        )
     out.written_files.check_replaceable(
         map(glob.escape, existing_files & {*tar_names, CLASS_NAMES_FILE, MANIFEST_FILE})
     )
@@ -58,7 +63,7 @@ def pack_shards(
     pool = ThreadPoolExecutor(workers, thread_name_prefix="pack")
     try:
         shard_by_future = {
-            pool.submit(_ensure_shard, shard, out, existing_files): shard for shard in plan.shards
+            pool.submit(_write_shard, shard, out, existing_files): shard for shard in plan.shards
         }
         for future in as_completed(shard_by_future):
             shard = shard_by_future[future]
@@ -96,21 +101,6 @@ def build_tar(shard: ShardPlan) -> bytes:
     return buffer.getvalue()
 
 
-def _check_no_foreign_tars(out: Storage, unplanned_files: set[str]) -> None:
-    """Raise UsageError if `unplanned_files` has a tar, which a glob would mix into the dataset."""
-    foreign = sorted(name for name in unplanned_files if name.endswith(".tar"))
-    if foreign:
-        raise UsageError(
-            f"out={out.out}: {foreign[0]} is not part of this packing ({len(foreign)} such tars in "
-            "total). Remove these tars, or choose another out."
-        )
-
-
-def _ensure_shard(shard: ShardPlan, out: Storage, existing_files: set[str]) -> dict[str, Any]:
-    """Write a tar unless it is already finished, and return its record for the manifest."""
-    return _read_finished_record(shard, out, existing_files) or _write_shard(shard, out)
-
-
 def _read_finished_record(
     shard: ShardPlan, out: Storage, existing_files: set[str]
 ) -> dict[str, Any] | None:
@@ -136,12 +126,14 @@ def _read_finished_record(
     return record if out.fs.size(out.path(shard.name)) == record["size"] else None
 
 
-def _write_shard(shard: ShardPlan, out: Storage) -> dict[str, Any]:
-    """Build, verify and write a tar and its index file, and return the tar's record.
+def _write_shard(shard: ShardPlan, out: Storage, existing_files: set[str]) -> dict[str, Any]:
+    """Build, verify and write a tar and its index unless they are finished, and return its record.
 
     Images that cannot be read as images are packed too, and are listed under `unread` in the
     record.
     """
+    if finished := _read_finished_record(shard, out, existing_files):
+        return finished
     content = build_tar(shard)
     reader = RangeReader(len(content), "", lambda start, end: content[start:end], len(content))
     samples, metadata = scan_index_content(shard.name, reader)

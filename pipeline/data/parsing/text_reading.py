@@ -1,7 +1,6 @@
 """Read small text files, such as lists and manifests, from a local path or a URL."""
 
 from pathlib import Path
-from typing import Any
 
 import fsspec
 
@@ -24,12 +23,18 @@ def read_required_text(option: str, url: str, fix: str) -> str:
 def read_optional_text(url: str, option: str = "") -> str | None:
     """Read a text file, or return None if it does not exist."""
     with translate_storage_errors(option or "dataset.shards", url):
-        fs, path = fsspec.core.url_to_fs(url)
-        try:
-            content: Any = fs.cat_file(path)
-        except FileNotFoundError:
+        if (content := read_optional_file(url)) is None:
             return None
         return decode_text(content, f"{option}={url}" if option else url)
+
+
+def read_optional_file(url: str) -> bytes | None:
+    """Return the content of a file, or None if it does not exist."""
+    fs, path = fsspec.core.url_to_fs(url)
+    try:
+        return bytes(fs.cat_file(path))  # type: ignore[arg-type]
+    except FileNotFoundError:
+        return None
 
 
 def read_text_start(path: Path, n_bytes: int) -> bytes:

@@ -16,7 +16,7 @@ from ..byte_ranges import RangeReader, open_range_reader
 from ..cache_files import get_cache_directory, prepend_checksum, strip_checksum
 from ..locations import to_local_path, translate_storage_errors
 from ..shard_index import INDEX_SCHEMA, ShardIndex
-from .tar_scan import TarScan, scan_tar
+from .tar_scan import scan_tar
 
 INDEX_FORMAT_VERSION = 5
 """A part of every cache file's name. Increase it when a change alters the result of a scan."""
@@ -107,18 +107,13 @@ def scan_index_content(url: str, file: RangeReader, *, by_file: bool = False) ->
         "offsets": [[offset for offset, _ in members.values()] for members in samples.values()],
         "sizes": [[size for _, size in members.values()] for members in samples.values()],
     }
-    metadata = {"extensions": extensions, "left_out": _format_skipped_files(scan)}
+    metadata = {"extensions": extensions, "left_out": ""}
+    if scan.skipped_files:
+        metadata["left_out"] = (
+            f"{len(scan.skipped_files):,} files are left out because their names are hidden or "
+            f"have no extension, such as {next(iter(scan.skipped_files))}."
+        )
     return pa.RecordBatch.from_pydict(columns, schema=INDEX_SCHEMA), metadata
-
-
-def _format_skipped_files(scan: TarScan) -> str:
-    """Return a warning about the files that belong to no sample, or "" if there are none."""
-    if not scan.skipped_files:
-        return ""
-    return (
-        f"{len(scan.skipped_files):,} files are left out because their names are hidden or have "
-        f"no extension, such as {next(iter(scan.skipped_files))}."
-    )
 
 
 def serialize_index(content: IndexContent) -> bytes:

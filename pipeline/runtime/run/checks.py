@@ -5,7 +5,7 @@ This module imports PyTorch.
 
 from ...core.components.options import Settings, read_options
 from ...core.components.user_code.debugging import skip_breakpoints
-from ...core.system.patience import announce_if_slow
+from ...core.system.terminal import announce_if_slow
 from ...data.selection import ShardSelection
 from ...errors import UsageError
 from ...preflight.assumptions import check_assumptions

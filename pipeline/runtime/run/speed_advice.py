@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING
 
 from ...core.components.options import Settings, read_options
 from ...core.system.error_messages import end_sentence
-from ...core.system.patience import announce_if_slow
+from ...core.system.terminal import announce_if_slow
 from ...studies.base.registry import build_forecast
 from .errors import ClusterLostError, RunStoppedError
 from .reuse.worklist import Worklist

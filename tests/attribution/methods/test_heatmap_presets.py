@@ -5,13 +5,13 @@ import torch
 from safetensors.torch import save_file
 from torch import nn
 
-from pixel_quorum.api.presets import load_preset_settings
 from pixel_quorum.inference.game import Game, Outputs, drive_coroutine
 from pixel_quorum.inference.players import View
 from pixel_quorum.inference.players.patch_grid import PatchGrid
 from pixel_quorum.models import Model
 from pixel_quorum.models.dual_encoder import DualEncoder
 from pixel_quorum.models.timm import TimmModel
+from pixel_quorum.runtime.config.composition import load_preset
 from pixel_quorum.studies.base import work
 from tests.support.games import compute_heatmaps_in_engine, sharpen_attention
 
@@ -38,7 +38,7 @@ WIDTHS = {"test_efficientnet": 256, "test_vit": 64}
 
 
 def build_method(name: str):
-    node = load_preset_settings("methods", name)
+    node = load_preset("methods", name)
     if name in REDUCED_FORWARDS:
         node[name]["forwards"] = REDUCED_FORWARDS[name]
     if name == "occlusion":

@@ -6,7 +6,6 @@ import sys
 import pytest
 from hydra.utils import get_class
 
-from pixel_quorum.api.presets import load_preset_settings
 from pixel_quorum.core.components import build_component, check_plugins
 from pixel_quorum.core.storage import RunDir, parts
 from pixel_quorum.curves.rows import CURVES, SCHEMA
@@ -15,6 +14,7 @@ from pixel_quorum.inference.masking.blur import Blur
 from pixel_quorum.jobs.aggregate import main as aggregate
 from pixel_quorum.jobs.run import main as run_command
 from pixel_quorum.runtime.config import CONF_DIR
+from pixel_quorum.runtime.config.composition import load_preset
 from pixel_quorum.studies.base import work
 from tests.support.commands import run_job_inline
 
@@ -52,7 +52,7 @@ def build_forbidden_settings(marker):
 
 def load_component_settings(path):
     """Load the components of a preset. Calling this during collection would slow every worker."""
-    content = load_preset_settings(path.parent.name, path.stem)
+    content = load_preset(path.parent.name, path.stem)
     nodes = [content, *[value for value in content.values() if isinstance(value, dict)]]
     return [node for node in nodes if "_target_" in node]
 

@@ -5,7 +5,6 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from pixel_quorum.api.presets import load_preset_settings
 from pixel_quorum.attribution.methods.random import Random
 from pixel_quorum.attribution.methods.subset import Subset
 from pixel_quorum.attribution.metrics.regions import Regions
@@ -21,6 +20,7 @@ from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.inference.players.patch_grid import PatchGrid
 from pixel_quorum.jobs import run as main_job
 from pixel_quorum.models.timm import TimmModel
+from pixel_quorum.runtime.config.composition import load_preset
 from tests.support.preset_fingerprints import (
     FINGERPRINTS_PATH,
     fingerprint_preset,
@@ -154,8 +154,8 @@ def test_new_component_version_changes_only_dependent_fingerprints(baseline, mon
 
 
 def test_loaded_preset_is_an_independent_copy():
-    load_preset_settings("methods", "occlusion")["occlusion"]["patch"] = 1
-    assert load_preset_settings("methods", "occlusion")["occlusion"]["patch"] != 1
+    load_preset("methods", "occlusion")["occlusion"]["patch"] = 1
+    assert load_preset("methods", "occlusion")["occlusion"]["patch"] != 1
 
 
 def test_every_preset_keeps_its_pinned_fingerprint():

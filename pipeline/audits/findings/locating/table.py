@@ -6,7 +6,7 @@ from typing import Any
 
 from ....core.storage import Storage
 from ....core.system.csv_text import format_csv
-from ....data.keyed_files import read_optional_file
+from ....data.parsing.text_reading import read_optional_file
 from ..rows import BOXES_FILE
 
 COLUMNS: Sequence[str] = ("path", "class_name", "left", "top", "right", "bottom")

@@ -261,8 +261,7 @@ def _import_entry(entry: str, name: str) -> Any:
 @contextmanager
 def _run_user_modules(name: str) -> Iterator[None]:
     """Give modules the same random constants in each process, and name the line of an error."""
-    from ...system.random_state import seed_global_generators
-    from ...system.torch_state import preserve_torch_settings
+    from ...system.torch_state import preserve_torch_settings, seed_global_generators
 
     try:
         with seed_global_generators(0), preserve_torch_settings():

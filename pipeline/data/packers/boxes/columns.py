@@ -1,7 +1,7 @@
 """Read the boxes of a list, which has one row per box or all boxes of an image in one cell."""
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -147,7 +147,8 @@ def find_box_columns(table: SourceTable) -> BoxColumns | None:
         return None
     coordinates, formats = choices[0]
     unused = {name: column for name, column in plain.items() if column not in coordinates}
-    return BoxColumns(table, coordinates, formats, _find_size_columns(unused))
+    size_names = next((pair for pair in SIZE_COLUMNS if unused.keys() >= {*pair}), ())
+    return BoxColumns(table, coordinates, formats, [unused[name] for name in size_names])
 
 
 def read_box_list(path: Path, convention: BoxConvention, encoding: str | None = None) -> BoxSet:
@@ -166,12 +167,6 @@ def read_box_list(path: Path, convention: BoxConvention, encoding: str | None = 
     )
     convert_to_corners(box_set, columns.formats, convention)
     return box_set
-
-
-def _find_size_columns(columns: Mapping[str, int]) -> list[int]:
-    """Return the columns with the image's width and height, or an empty list."""
-    pairs = (pair for pair in SIZE_COLUMNS if all(name in columns for name in pair))
-    return [columns[name] for name in next(pairs, ())]
 
 
 def _holds_boxes(table: SourceTable, column: int) -> bool:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 from ....core.components.user_code.debugging import skip_breakpoints
-from ....core.system.patience import announce_if_slow
+from ....core.system.terminal import announce_if_slow
 from .examiner import Examiner
 
 

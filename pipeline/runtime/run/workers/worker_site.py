@@ -11,8 +11,8 @@ from ....core.components.user_code.debugging import DEBUGGING_HINT
 from ....core.components.user_code.functions import save_functions
 from ....core.storage import Storage
 from ....core.system.error_messages import end_sentence
-from ....core.system.patience import announce_if_slow
 from ....core.system.running_clock import RunningClock
+from ....core.system.terminal import announce_if_slow
 from ....data import StorageUnavailableError
 from ....errors import RunError, UsageError
 from ..errors import translate_write_errors
