@@ -54,7 +54,7 @@ def read_overrides(settings: Sequence[str]) -> DataConfig:
         "preprocessing"
     ]
     overrides.pop(COLOURS_KEY, None)  # It changes no input.
-    check_model_settings(match="name", preprocessing=overrides)
+    check_model_settings(overrides)
     for key in ("input_size", "mean", "std"):
         if not isinstance(overrides.get(key, []), list):
             example = list(DEFAULT_PREPROCESSING[key])

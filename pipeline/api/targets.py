@@ -13,7 +13,7 @@ from ..data.classes.class_matching import load_imagenet_spellings
 from ..errors import UsageError
 from ..models import Model
 from ..models.questions import QuestionNetwork
-from ..models.weight_files.releases import has_released_imagenet_head
+from ..models.weight_files.release_files import has_released_imagenet_head
 from ..studies.base.work import resolve_target
 
 MAX_SUGGESTED_NAMES = 5

@@ -48,7 +48,8 @@ def map_within_limits(compute: Callable[..., Any], limits: BatchLimits, *batches
     for start in range(0, n_rows, largest):
         size = min(largest, n_rows - start)
         indices = [start + min(offset, size - 1) for offset in range(max(size, smallest))]
-        results.append(compute(*(_take_rows(batch, indices) for batch in batches)))
+        pieces = (x[indices] if isinstance(x, Tensor) else [x[i] for i in indices] for x in batches)
+        results.append(compute(*pieces))
         sizes.append(size)
 
     def join(*pieces: Any) -> Any:
@@ -58,8 +59,3 @@ def map_within_limits(compute: Callable[..., Any], limits: BatchLimits, *batches
         return torch.cat([piece[:size] for piece, size in zip(pieces, sizes, strict=True)])
 
     return tree_map(join, *results)
-
-
-def _take_rows(batch: Any, indices: list[int]) -> Any:
-    """Select rows of a tensor or items of a list."""
-    return batch[indices] if isinstance(batch, Tensor) else [batch[index] for index in indices]

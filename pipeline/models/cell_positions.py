@@ -181,7 +181,8 @@ def _send_coordinates(route: Sequence[Node], output: Tensor, image: Tensor) -> T
             if moved:
                 value = moved[index].float()
             elif "Pad" in name:
-                value = pad(own[0], [-side for side in _get_padding(node)])
+                sides = node._saved_pad if hasattr(node, "_saved_pad") else node._saved_padding
+                value = pad(own[0], [-_restore_sign(side) for side in sides])
             elif name.startswith(("Mean", "Sum")):
                 value = node(own[0])
             else:
@@ -201,11 +202,6 @@ def _send_coordinates(route: Sequence[Node], output: Tensor, image: Tensor) -> T
 
 def _find_mixed_axis(node: Node) -> int | None:
     return None if not has_weights(node) else 1 if "Conv" in node.name() else -1
-
-
-def _get_padding(node: Node) -> list[int]:
-    sides = node._saved_pad if hasattr(node, "_saved_pad") else node._saved_padding
-    return list(map(_restore_sign, sides))
 
 
 def _is_padding_of_window(source: Node, node: Node) -> bool:

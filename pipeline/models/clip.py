@@ -1,16 +1,27 @@
-"""Turn CLIP or SigLIP into a zero-shot classifier for a list of class names."""
+"""Turn CLIP or SigLIP into a zero-shot classifier for a list of class names.
+
+The prototypes of the classes are kept in the user's cache directory. Such a file holds a checksum,
+one line of JSON, and the prototypes as raw float32 values.
+"""
 
 import hashlib
-from collections.abc import Sequence
+import json
+import logging
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from pathlib import Path
+from typing import Any, NamedTuple
 
-from torch import nn
+import numpy as np
+import torch
+from torch import Tensor, nn
 
 from ..core.facts import GIVEN
+from ..data.cache_files import get_cache_directory, read_cache_file, write_cache_file
 from ..errors import UsageError
 from . import openclip, timm_clip, transformers_encoders
-from .class_prompts import resolve_class_names, resolve_templates
+from .class_prompts import fill_templates, resolve_class_names, resolve_templates
+from .downloads import hold_process_lock
 from .dual_encoder import attach_prototypes, check_prototype_head
 from .loading import hash_weights, prepare_model
 from .model import Model
@@ -18,8 +29,12 @@ from .prototypes import Prototypes
 from .settings import Device, OutputKind, Plugins, check_model_settings
 from .sources import OUTPUT_KEY, assign_sources
 from .tasks.embedders import Embedder
-from .text_encoders import EncoderPair, build_text_embedder
-from .text_prototypes import compute_text_prototypes, load_or_compute_prototypes
+from .text_encoders import EncoderPair, TextEncoder, build_text_embedder
+
+logger = logging.getLogger(__name__)
+
+CACHE_FORMAT_VERSION = 1
+"""Part of every cache key. Increase it when a change of the code alters the prototypes."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -55,8 +70,7 @@ class Clip:
     output: OutputKind | None = None
 
     def __post_init__(self):
-        output = self.output or "softmax"
-        check_model_settings(match="name", preprocessing=self.preprocessing, output=output)
+        check_model_settings(self.preprocessing, self.output)
         if self.output == "scalar":
             raise UsageError(
                 "model.output=scalar: Class names give two logits or more. Use softmax or sigmoid."
@@ -146,3 +160,84 @@ def _build_embedder(encoders: EncoderPair, device: Device) -> tuple[nn.Module, s
 def _combine_hashes(*parts: str) -> str:
     """Return one hash of the strings that together identify a model's weights."""
     return hashlib.sha256(" ".join(parts).encode()).hexdigest()
+
+
+class TextPrototypes(NamedTuple):
+    """The head of a zero-shot classifier.
+
+    Attributes:
+        rows_KD: One unit vector per class, in float32.
+        scale: The factor of the logits.
+        bias: The offset of the logits, if the model has one.
+        digest: A hash of the text encoder and the tokens. The vectors themselves are not hashed,
+            because their last bits depend on the machine.
+    """
+
+    rows_KD: Tensor
+    scale: float
+    bias: float | None
+    digest: str
+
+
+def compute_text_prototypes(
+    encoder: TextEncoder, names: Sequence[str], templates: Sequence[str], device: Device
+) -> TextPrototypes:
+    """Compute each class's prototype as the mean direction of the embeddings of its prompts."""
+    tokens_TL = encoder.tokenize(fill_templates(names, templates))
+    digest = hashlib.sha256(f"{hash_weights(encoder.module)} {encoder.activation}".encode())
+    digest.update(f"{len(names)} {tuple(tokens_TL.shape)}".encode())
+    digest.update(tokens_TL.long().numpy().tobytes())
+    rows_KD = encoder.embed_classes(tokens_TL, device, len(templates))
+    return TextPrototypes(rows_KD, encoder.scale, encoder.bias, digest.hexdigest())
+
+
+def load_or_compute_prototypes(key: Any, compute: Callable[[], TextPrototypes]) -> TextPrototypes:
+    """Read prototypes from the cache, or compute and cache them.
+
+    If several processes of a machine need the same prototypes, one process computes them while the
+    other processes wait.
+
+    `key` must be JSON-serialisable and cover everything on which the prototypes depend.
+    """
+    encoded_key = json.dumps([CACHE_FORMAT_VERSION, key]).encode()
+    file_name = hashlib.blake2b(encoded_key, digest_size=16).hexdigest()
+    path = get_cache_directory("prototypes") / file_name
+    prototypes = _read_prototypes(path)
+    if prototypes is not None:
+        return prototypes
+    with hold_process_lock("-prototypes"):
+        prototypes = _read_prototypes(path)  # Another process may have written it meanwhile.
+        if prototypes is None:
+            prototypes = compute()
+            _write_prototypes(path, prototypes)
+    return prototypes
+
+
+def _write_prototypes(path: Path, prototypes: TextPrototypes) -> None:
+    """Write prototypes to the cache, or log a warning if the cache is not writable."""
+    header = {
+        "scale": prototypes.scale,
+        "bias": prototypes.bias,
+        "digest": prototypes.digest,
+        "shape": prototypes.rows_KD.shape,
+    }
+    content = json.dumps(header).encode() + b"\n" + prototypes.rows_KD.numpy().tobytes()
+    try:
+        write_cache_file(path, content)
+    except OSError as error:
+        logger.error(
+            "%s cannot be written, so every process encodes the class prompts again (%s). Set "
+            "PIXEL_QUORUM_CACHE to a writable directory with free space.",
+            path.parent,
+            error,
+        )
+
+
+def _read_prototypes(path: Path) -> TextPrototypes | None:
+    """Return the prototypes in a cache file, or None if the file is missing or damaged."""
+    if (content := read_cache_file(path)) is None:
+        return None
+    header_line, _, matrix_bytes = content.partition(b"\n")
+    header = json.loads(header_line)
+    rows_KD = torch.from_numpy(np.frombuffer(matrix_bytes, np.float32).copy()).view(header["shape"])
+    return TextPrototypes(rows_KD, header["scale"], header["bias"], header["digest"])

@@ -65,8 +65,7 @@ class DualEncoder:
 
     def __post_init__(self):
         limits.check_limits(self, "model")
-        output = self.output or "softmax"
-        check_model_settings(match=self.match, preprocessing=self.preprocessing, output=output)
+        check_model_settings(self.preprocessing, self.output, self.match)
         if self.output == "scalar":
             raise UsageError(
                 "model.output=scalar: Prototypes give two logits or more. Use softmax or sigmoid."

@@ -84,7 +84,8 @@ def prepare_model(
 
     mean = preprocessing.get("mean", (1,))
     x_1CHW = _make_trial_image(module, preprocessing["input_size"], is_centred=any(mean))
-    if _needs_examination(module, x_1CHW, is_trusted=is_trusted):
+    is_wrapped = isinstance(module, QuestionNetwork)
+    if not (is_wrapped or (is_trusted and _is_plain_classifier(module, x_1CHW))):
         network = module
         module, output = examine_network(network, x_1CHW[0], output)
         if cam_layer and module is not network:
@@ -234,13 +235,6 @@ def _make_trial_image(module: nn.Module, input_size: Sequence[int], *, is_centre
     max_side = getattr(module, "max_trial_side", None) or max(sides)
     x_1CHW = make_example_image((channels, *(min(max_side, side) for side in sides)))
     return x_1CHW if is_centred else x_1CHW.sigmoid()
-
-
-def _needs_examination(module: nn.Module, x_1CHW: Tensor, *, is_trusted: bool) -> bool:
-    """Return whether `examine_network` must find out how to get logits from this module."""
-    if isinstance(module, QuestionNetwork):
-        return False
-    return not (is_trusted and _is_plain_classifier(module, x_1CHW))
 
 
 @torch.inference_mode(False)

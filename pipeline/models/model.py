@@ -292,7 +292,7 @@ class Model:
         """
         if self.device.type != "cpu" or self.dtype != torch.float32:
             return self
-        x_1CHW = self._make_example_image()
+        x_1CHW = self.make_example_image()
         x_BCHW = torch.cat([x_1CHW, x_1CHW / 2]).contiguous(memory_format=torch.channels_last)
         body = fold_and_fuse_copy(self.body, x_BCHW) if folds_norms else self.body
         packed = pack_convolutions(body, x_BCHW)
@@ -427,14 +427,14 @@ class Model:
     @cached_property
     def _example_logits_1K(self) -> Tensor:
         """The logits of a fixed random input."""
-        x_1CHW = self._make_example_image()
+        x_1CHW = self.make_example_image()
         with torch.inference_mode():
             return self.logits(x_1CHW)
 
     @cached_property
     def n_features(self) -> int:
         """The number of features that the head reads, measured with one forward pass."""
-        x_1CHW = self._make_example_image()
+        x_1CHW = self.make_example_image()
         with torch.inference_mode():
             return self.encode(x_1CHW).shape[1]
 
@@ -488,9 +488,7 @@ class Model:
             feature_map = self.feature_map
         except UsageError as error:
             feature_map = error
-        found = find_cam_layers(
-            self.module, self._make_example_image(), feature_map, self.cam_layer
-        )
+        found = find_cam_layers(self.module, self.make_example_image(), feature_map, self.cam_layer)
         return found if found.layout or self.unmerged is self else self.unmerged.cam_layers
 
     @cached_property
@@ -505,7 +503,7 @@ class Model:
     @cached_property
     def layer_shapes(self) -> set[tuple[int, ...]]:
         """The shapes of the outputs of all layers, for one image."""
-        module, x_1CHW = self.unmerged.module, self._make_example_image()
+        module, x_1CHW = self.unmerged.module, self.make_example_image()
         return {x.shape for x in record_layer_outputs(module, x_1CHW, with_gradients=False)}
 
     def find_layer_map(self, path: str, *, at_input: bool = False) -> FeatureMap:
@@ -527,7 +525,7 @@ class Model:
             if at_input:
                 module, tap = tap_input(module, path)
             found = find_feature_map(module, self.preprocessing["input_size"], tap, like, "layer")
-            if not find_cam_layers(module, self._make_example_image(), found, tap, "layer").layout:
+            if not find_cam_layers(module, self.make_example_image(), found, tap, "layer").layout:
                 raise UsageError(
                     f"layer={get_layer_name(module, path)}: The network runs this layer on several "
                     "views of the image, or on a flipped, cropped or padded view. Use a built-in "
@@ -573,8 +571,8 @@ class Model:
         if isinstance(self.module, QuestionNetwork):
             return BodyAndHead(self.module, nn.Identity())
         min_classes = 1 if self.output == "scalar" else 2
-        return split_classifier(self.module, self._make_example_image(), min_classes)
+        return split_classifier(self.module, self.make_example_image(), min_classes)
 
-    def _make_example_image(self) -> Tensor:
+    def make_example_image(self) -> Tensor:
         """Return a fixed random input (1, C, H, W) with the model's device and dtype."""
         return make_example_image(self.preprocessing["input_size"]).to(self.device, self.dtype)

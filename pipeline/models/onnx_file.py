@@ -100,10 +100,11 @@ class OnnxNetwork(nn.Module):
         if n_calls * self._rows_per_call > len(images):
             images = np.resize(images, (n_calls * self._rows_per_call, *images.shape[1:]))
         arrays = run_in_threads(self._session, [images], n_calls)
-        outputs = {
-            output.name: _to_tensor(array[: len(x_BCHW)]).to(x_BCHW.device)
-            for output, array in zip(self._session.get_outputs(), arrays, strict=True)
-        }
+        outputs = {}
+        for output, array in zip(self._session.get_outputs(), arrays, strict=True):
+            tensor = torch.from_numpy(array[: len(x_BCHW)])
+            tensor = tensor.float() if tensor.is_floating_point() else tensor
+            outputs[output.name] = tensor.to(x_BCHW.device)
         return outputs if len(outputs) > 1 else next(iter(outputs.values()))
 
     def __deepcopy__(self, memo: Any) -> OnnxNetwork:
@@ -111,12 +112,6 @@ class OnnxNetwork(nn.Module):
             "model: The weights of an ONNX file cannot be copied or changed. Load the network in "
             "PyTorch, or choose a method and a metric that only hide parts of the image."
         )
-
-
-def _to_tensor(array: np.ndarray) -> Tensor:
-    """Convert an output to a tensor, with floats of any width as float32."""
-    tensor = torch.from_numpy(array)
-    return tensor.float() if tensor.is_floating_point() else tensor
 
 
 def _hash_files(path: Path) -> str:

@@ -59,8 +59,7 @@ class OwnNetwork:
     version: int = 1
 
     def __post_init__(self):
-        output = self.output or "softmax"
-        check_model_settings(match=self.match, preprocessing=self.preprocessing, output=output)
+        check_model_settings(self.preprocessing, self.output, self.match)
 
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
         """Build the network and load its weights."""
@@ -90,8 +89,7 @@ class OwnNetwork:
 
     def load_network(self, plugins: Plugins = ()) -> nn.Module:
         """Build the network with its weights, without fused layers or wrappers."""
-        module, _ = self._create_network_with_weights(plugins)
-        return module
+        return self._create_network_with_weights(plugins)[0]
 
     def save_network(self, network: Any, directory: Path) -> tuple[str, Path]:
         """Write a state dict for the network's `load_state_dict`.

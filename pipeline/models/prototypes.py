@@ -1,7 +1,7 @@
 """The prototype head of a dual encoder: logits = scale * unit image embedding @ prototypes.T.
 
 A prototype is an embedding that represents a class. This module reads prototypes from a file, such
-as one computed from labelled images. `pixel_quorum.models.text_prototypes` computes them from
+as one computed from labelled images. `pixel_quorum.models.clip` computes them from
 names.
 """
 

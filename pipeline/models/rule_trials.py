@@ -6,7 +6,6 @@ from functools import wraps
 from typing import Any, Literal
 
 import torch
-from torch import Tensor
 
 from ..errors import UsageError
 from .gradients.attention_projections import AttentionProjections
@@ -14,7 +13,6 @@ from .gradients.balanced_gradients import LIBRAGRAD_OVERRIDES
 from .gradients.conservation import Imbalance, measure_imbalance
 from .gradients.function_overrides import check_functions_can_be_overridden
 from .gradients.local_linearity import LINEARISING_OVERRIDES
-from .layers import make_example_image
 from .model import Model
 from .questions import QuestionNetwork
 
@@ -64,7 +62,7 @@ def check_conservation(model: Model, rules: Rules, method: str) -> None:
 @run_once
 def _find_imbalance(model: Model, rules: Rules) -> Imbalance | None:
     is_rough = model.dtype.itemsize < 4
-    trial = model.module, make_trial_image(model), OVERRIDES[rules]
+    trial = model.module, model.make_example_image(), OVERRIDES[rules]
     if measure_imbalance(*trial).error <= (LOW_PRECISION_TOLERANCE if is_rough else TOLERANCE):
         return None
     return measure_imbalance(*trial, names_steps=True)
@@ -76,10 +74,5 @@ def trace_projections(model: Model) -> AttentionProjections:
     with torch.no_grad(), AttentionProjections() as projections:
         if not isinstance(model.module, QuestionNetwork):
             for network in {model.module, model.unmerged.module}:
-                network(make_trial_image(model))
+                network(model.make_example_image())
     return projections
-
-
-def make_trial_image(model: Model) -> Tensor:
-    """Return a fixed image in the model's size, on its device."""
-    return make_example_image(model.preprocessing["input_size"]).to(model.device, model.dtype)

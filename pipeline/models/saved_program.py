@@ -1,8 +1,11 @@
 """Load a network that was saved together with its computation, by torch.export."""
 
 import hashlib
+import json
 import os
+import zipfile
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -15,18 +18,28 @@ from ..core.facts import GIVEN, Source
 from ..core.system.error_messages import translate_errors
 from ..core.system.foreign_models import explain_trainer_file
 from ..core.system.torch_files import detect_torch_file_kind
+from ..data.classes.label_sets import parse_literal
 from ..errors import MultilineUsageError, UsageError
-from .export_metadata import interpret_export_metadata, read_program_metadata
 from .exported import ExportedNetwork
 from .loading import prepare_model
 from .model import Model
 from .own_preprocessing import DEFAULT_PREPROCESSING, remove_imagenet_crop
 from .recorded_options import RecordedOptions
 from .settings import Device, OutputKind, Plugins, check_model_settings
+from .weight_files.checkpoint_entries import iter_sections
 
 PROGRAM_PLUGIN = "torch"
 """The entry of `plugins` that allows a saved program to be loaded."""
 SAVED_FILE = Source("recorded", "the model's file")
+ULTRALYTICS_PREPROCESSING = {
+    "interpolation": "bilinear",
+    "mean": [0.0],
+    "std": [1.0],
+    "crop_pct": 1.0,
+    "crop_mode": "center",
+}
+"""Its classifiers read the central square with values from 0 to 1, which exports do not state."""
+MAX_METADATA_BYTES = 1 << 24
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -45,8 +58,7 @@ class GraphFile:
     output: OutputKind | None = None
 
     def __post_init__(self):
-        output = self.output or "softmax"
-        check_model_settings(match="name", preprocessing=self.preprocessing, output=output)
+        check_model_settings(self.preprocessing, self.output)
 
     def _prepare(
         self,
@@ -58,7 +70,7 @@ class GraphFile:
         precision: str,
     ) -> Model:
         """Prepare the file's network like any other, with the options that its metadata records."""
-        recorded = interpret_export_metadata(self.name, metadata)
+        recorded = _interpret_export_metadata(self.name, metadata)
         preprocessing, sources = _complete_preprocessing(self.preprocessing, input_size, recorded)
         model = prepare_model(
             network,
@@ -98,7 +110,7 @@ class SavedProgram(GraphFile):
             file_hash = hashlib.file_digest(file, "sha256").hexdigest()
         # The hash covers the computation, so the fingerprint need not depend on the file's path.
         network.pretrained_cfg = {"architecture": "saved program"}
-        metadata = read_program_metadata(self._path)
+        metadata = _read_program_metadata(self._path)
         return self._prepare(network, file_hash, network.input_size, metadata, device, precision)
 
     def load_network(self, device: Device = "cpu") -> nn.Module:
@@ -152,3 +164,35 @@ def _complete_preprocessing(
         sources["input_size"] = SAVED_FILE
     sources |= dict.fromkeys(overrides, GIVEN)
     return remove_imagenet_crop(preprocessing | known, sources)
+
+
+def _interpret_export_metadata(path: str, metadata: Mapping[str, Any]) -> RecordedOptions:
+    """Read the keys of checkpoints and of Ultralytics. Its other tasks raise UsageError."""
+    entries = {key: _parse_value(value) for key, value in metadata.items()}
+    entries.setdefault("class_names", entries.get("names"))
+    if entries.get("author") == "Ultralytics":
+        if entries.get("task", "classify") != "classify":
+            raise UsageError(
+                f"model={path}: This export of Ultralytics has the task {entries['task']}, but "
+                "only its classifiers can be read. Give a model of the task classify."
+            )
+        entries = ULTRALYTICS_PREPROCESSING | {"in_chans": entries.get("channels")} | entries
+    return RecordedOptions(list(iter_sections(entries)))
+
+
+def _read_program_metadata(path: str) -> dict[str, Any]:
+    """Return the JSON object in a program's extra file `config.txt`, if there is one."""
+    with zipfile.ZipFile(path) as archive, suppress(ValueError):
+        for name in archive.namelist():
+            if name.endswith("/extra/config.txt"):
+                with archive.open(name) as file:
+                    content = json.loads(file.read(MAX_METADATA_BYTES))
+                return content if isinstance(content, dict) else {}
+    return {}
+
+
+def _parse_value(value: Any) -> Any:
+    """Restore a list or dictionary from the text that ONNX stores."""
+    with suppress(ValueError):
+        return parse_literal(value)
+    return value

@@ -7,6 +7,7 @@ from typing import Any, Literal, get_args
 import torch
 
 from ..core.facts import GIVEN, Source
+from ..core.system.counts import join_words
 from ..errors import UsageError
 from .preprocessing import CHANNELS_KEY, PREPROCESSING_KEYS, check_input_size
 
@@ -25,10 +26,10 @@ OUTPUT_KINDS: tuple[OutputKind, ...] = get_args(OutputKind)
 
 
 def check_model_settings(
-    *, match: str, preprocessing: Mapping[str, Any], output: str = "softmax"
+    preprocessing: Mapping[str, Any], output: str | None = None, match: str = "name"
 ) -> None:
     """Reject settings that are invalid for every model, before any weights are loaded."""
-    if output not in OUTPUT_KINDS:
+    if output and output not in OUTPUT_KINDS:
         raise UsageError(f"model.output={output!r}: Use one of {', '.join(OUTPUT_KINDS)}.")
     if match not in ("name", "order"):
         raise UsageError(f"model.match={match!r}: Use 'name' or 'order'.")
@@ -42,8 +43,7 @@ def check_model_settings(
 
 def advise_on_keys(keys: Collection[str]) -> str:
     """Return a clause that asks for each of these keys of `model.preprocessing`."""
-    *others, last = (f"model.preprocessing.{key}" for key in keys)
-    return f"set {', '.join(others)}{' and ' if others else ''}{last}"
+    return f"set {join_words([f'model.preprocessing.{key}' for key in keys])}"
 
 
 def check_class_count(count: Any, output: str = "softmax", *, is_setting: bool = False) -> None:
@@ -107,9 +107,8 @@ class ArchitectureSettings:
     output: OutputKind | None = None
 
     def __post_init__(self):
-        output = self.output or "softmax"
-        check_model_settings(match=self.match, preprocessing=self.preprocessing, output=output)
-        check_class_count(self.kwargs.get("num_classes"), output, is_setting=True)
+        check_model_settings(self.preprocessing, self.output, self.match)
+        check_class_count(self.kwargs.get("num_classes"), self.output or "softmax", is_setting=True)
         for key in ("img_size", "image_size"):  # A transformer has weights for each of its patches.
             if size := self.kwargs.get(key):
                 sides = [size, size] if isinstance(size, int) else size

@@ -38,8 +38,12 @@ from .transformers_utils import drop_placeholder_names
 from .weight_files.adapters import Adapter
 from .weight_files.checkpoint_copies import CheckpointCopy
 from .weight_files.loading_code import format_call
-from .weight_files.release_files import HUB_WEIGHTS_FILES, FileRelease, find_file_release
-from .weight_files.releases import N_IMAGENET_CLASSES
+from .weight_files.release_files import (
+    HUB_WEIGHTS_FILES,
+    N_IMAGENET_CLASSES,
+    FileRelease,
+    find_file_release,
+)
 from .weight_files.weight_matching import (
     WeightsMismatchError,
     has_all_tensors,
@@ -490,15 +494,10 @@ def find_release_name(name: str, weights: str) -> str:
     if (release := find_release_of_file(name, weights)) and release.timm_name:
         return release.timm_name
     is_path = "/" in weights or "." in weights
-    if not is_path or not _is_architecture_only(name):
+    if not is_path or "." in name or ":" in name:
         return name
     path = Path(weights).as_posix()
     return next((x for x in timm.list_pretrained(f"{name}.*") if x in path), name)
-
-
-def _is_architecture_only(name: str) -> bool:
-    """Return whether a name has neither a release tag nor a scheme such as `hf-hub:`."""
-    return "." not in name and ":" not in name
 
 
 def find_quickgelu_architecture(name: str) -> str | None:

@@ -1,7 +1,7 @@
 """Load classifiers, detectors and segmenters of torchvision by their name."""
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass
 from difflib import get_close_matches
@@ -35,12 +35,12 @@ from .tasks.torchvision_detectors import TorchvisionDetector
 from .weight_files.checkpoint_copies import CheckpointCopy
 from .weight_files.loading_code import format_call
 from .weight_files.release_files import (
+    N_IMAGENET_CLASSES,
     RENORMALISING_NETWORKS,
     FileRelease,
     find_file_release,
     read_torchvision_preprocessing,
 )
-from .weight_files.releases import N_IMAGENET_CLASSES
 from .weight_files.weight_matching import WeightsMismatchError, load_matching_weights
 from .weight_files.weights import read_weights
 
@@ -81,7 +81,9 @@ class TorchvisionModel(ArchitectureSettings):
         release, file_release = self._find_releases()
         network, n_classes = self._create_network_with_weights(release, plugins)
         if file_release and f"{self.name}.{file_release.name}" in ZERO_EPSILON_RELEASES:
-            _zero_batch_norm_epsilons(network)
+            for layer in network.modules():
+                if isinstance(layer, nn.BatchNorm2d):
+                    layer.eps = 0.0
         closest_release = file_release or releases.DEFAULT
 
         weights_hash = hash_weights(network)
@@ -99,6 +101,7 @@ class TorchvisionModel(ArchitectureSettings):
         if not is_classifier:
             known = FIXED_SIZE_SOURCES
         sources = assign_sources(source, self.preprocessing, known)
+        names = () if is_classifier else closest_release.meta["categories"]
         model = prepare_model(
             module,
             name=self.label or self._build_default_label(release, weights_hash),
@@ -108,8 +111,7 @@ class TorchvisionModel(ArchitectureSettings):
             precision=precision,
             cam_layer=self.cam_layer,
             output=self.output or "softmax",
-            class_names=recorded.class_names
-            or self._read_class_names(module, closest_release, n_classes),
+            class_names=recorded.class_names or (names if n_classes == len(names) else ()),
             has_imagenet_classes=is_classifier and n_classes == N_IMAGENET_CLASSES and has_release,
             sources=sources | {OUTPUT_KEY: self.choose_output_source(source)},
         )
@@ -279,23 +281,6 @@ class TorchvisionModel(ArchitectureSettings):
         if (release and not self.kwargs) or self.weights.startswith("package:"):
             return name
         return f"{name}@{weights_hash[:8]}"
-
-    def _read_class_names(
-        self, module: nn.Module, release: WeightsEnum, n_classes: int
-    ) -> Sequence[str]:
-        """Return the class names of a detector's or segmenter's release.
-
-        The result is empty for a classifier, and if the network has another number of classes.
-        """
-        names = release.meta["categories"] if isinstance(module, QuestionNetwork) else ()
-        return names if n_classes == len(names) else ()
-
-
-def _zero_batch_norm_epsilons(network: nn.Module) -> None:
-    """Set the epsilon of every batch norm to zero, in place."""
-    for layer in network.modules():
-        if isinstance(layer, nn.BatchNorm2d):
-            layer.eps = 0.0
 
 
 def _read_release_preprocessing(

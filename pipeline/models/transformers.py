@@ -33,14 +33,15 @@ from .transformers_utils import (
     enable_position_interpolation,
     load_pretrained,
     read_class_names,
+    read_declared_dtype,
     read_output_kind,
+    read_stored_dtypes,
     use_transformers,
 )
 from .weight_files.adapters import Adapter
 from .weight_files.checkpoint_copies import CheckpointCopy
 from .weight_files.checkpoint_files import INDEX_SUFFIX
 from .weight_files.loading_code import format_call
-from .weight_files.stored_dtypes import read_declared_dtype, read_stored_dtypes
 from .weight_files.weight_matching import WeightsMismatchError, load_transformers_weights
 from .weight_files.weights import read_weights
 
@@ -77,8 +78,7 @@ class TransformersModel:
     output: OutputKind | None = None
 
     def __post_init__(self):
-        output = self.output or "softmax"
-        check_model_settings(match="name", preprocessing=self.preprocessing, output=output)
+        check_model_settings(self.preprocessing, self.output)
 
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
         """Build the network, load its weights, and wrap it for its task."""

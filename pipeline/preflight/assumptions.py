@@ -1,24 +1,15 @@
 """The tests of what the main job assumes, which `run` and `check` share."""
 
-from collections.abc import Callable
-
+from ..attribution.methods.feature_layer import list_read_layers
+from ..data.classes.label_sets import OTHER_LABELS_MEMBER
+from ..errors import UnusableMethodError, UsageError
+from ..inference.masking.colour_use import list_colour_needs
 from ..studies.base.work import Work
 from .boxes import check_boxes
-from .colours import check_colours
-from .layers import check_read_layers
 from .masks import check_masks
 from .other_images import check_other_images
-from .output_kind import check_output_kind
-from .probe import Probe
 
-TESTS: tuple[Callable[[Probe], None], ...] = (
-    check_output_kind,
-    check_read_layers,
-    check_colours,
-    check_boxes,
-    check_masks,
-    check_other_images,
-)
+MAX_INSPECTED_IMAGES = 512
 
 
 def check_assumptions(work: Work) -> None:
@@ -26,6 +17,57 @@ def check_assumptions(work: Work) -> None:
 
     A failed test raises UsageError, which names the setting that corrects the run.
     """
-    probe = Probe(work)
-    for test in TESTS:
-        test(probe)
+    _check_output_kind(work)
+    _check_read_layers(work)
+    _check_colours(work)
+    check_boxes(work)
+    check_masks(work)
+    check_other_images(work)
+
+
+def _check_output_kind(work: Work) -> None:
+    """Ask for `model.output` if the labels suggest sigmoids, and the model's source is silent."""
+    model, data = work.model, work.data
+    if model.output != "softmax" or model.has_imagenet_classes or work.answer is not None:
+        return
+    if model.facts["activation"].source != "assumed" or str(data.label).startswith("json."):
+        return
+    refs = work.iter_spread_refs(MAX_INSPECTED_IMAGES, ignored=("slice", "limit"))
+    if any(OTHER_LABELS_MEMBER in ref.members for ref in refs):
+        raise UsageError(
+            "model.output: Some images have several labels, and the model does not record how it "
+            "was trained. Set model.output=sigmoid if each label has a probability of its own, as "
+            "with a binary cross-entropy, or model.output=softmax if the classes are exclusive."
+        )
+
+
+def _check_read_layers(work: Work) -> None:
+    """Raise UnusableMethodError for a method whose layers cannot stand for the model.
+
+    `models.cam_layers` says how they are tested.
+    """
+    list_read_layers(getattr(work, "prior", None), work.model)
+    for name, method in getattr(work, "methods", {}).items():
+        try:
+            list_read_layers(method, work.model)
+        except UsageError as error:
+            raise UnusableMethodError(f"methods.{name}: {error}", name) from None
+
+
+def _check_colours(work: Work) -> None:
+    """Refuse a masking, also inside a method or a metric, whose colours would be a guess."""
+    components = [
+        ("masking", getattr(work, "masking", None)),
+        *(("curve_maskings", scoring.curve_masking) for scoring in getattr(work, "scorings", ())),
+        *((f"metrics.{name}", metric) for name, metric in work.metrics.items()),
+        *((f"methods.{name}", method) for name, method in getattr(work, "methods", {}).items()),
+    ]
+    for setting, component in components:
+        needs = list_colour_needs(component)
+        try:
+            if "primaries" in needs:
+                _ = work.model.colours.primaries_CP
+            elif "black" in needs:
+                _ = work.model.colours.black_C11
+        except UsageError as error:
+            raise UsageError(f"{setting}: {error}") from None

@@ -26,7 +26,6 @@ from .box_readings import (
     iter_readings,
     mark_fitting_boxes,
 )
-from .probe import Probe
 from .sampling import read_annotated_images
 
 MAX_FAULTY_SHARE = 0.15
@@ -58,9 +57,8 @@ class BoxedImage(NamedTuple):
         return np.array([box.corners for box in self.boxes], dtype=float)
 
 
-def check_boxes(probe: Probe) -> None:
+def check_boxes(work: Work) -> None:
     """Refuse boxes that a metric or an answer would read in the wrong size, format or numbering."""
-    work = probe.work
     readers: dict[tuple[str, str], list[Boxes | Box]] = {}
     for reader in (*work.metrics.values(), work.answer if work.target == "label" else None):
         if isinstance(reader, Boxes | Box):
@@ -126,8 +124,9 @@ def describe_misplaced_boxes(
         )
     if box_size == 1:
         return ""
-    doubt = doubt or _describe_ignored_sizes(images) or _describe_corner(bounds_N4)
-    is_suspect = bool(doubt) or _is_off_centre(bounds_N4) or _leaves_strip_free(bounds_N4)
+    is_shifted, corner = _judge_margins(bounds_N4)
+    doubt = doubt or _describe_ignored_sizes(images) or corner
+    is_suspect = bool(doubt) or is_shifted
     better, is_confirmed = _compare_readings(images, is_suspect)
     confirmation = CONFIRMING_ADVICE
     if box_size is not None:
@@ -211,32 +210,19 @@ def _describe_ignored_sizes(images: Sequence[BoxedImage]) -> str:
     )
 
 
-def _measure_margins(bounds_N4: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
-    """Return the free shares of the width and height, before and after nearly all boxes."""
-    return np.quantile(bounds_N4[:, :2], 0.05, 0), 1 - np.quantile(bounds_N4[:, 2:], 0.95, 0)
+def _judge_margins(bounds_N4: np.ndarray) -> tuple[bool, str]:
+    """Return whether the boxes seem shifted, and describe many different boxes in the top left.
 
-
-def _is_off_centre(bounds_N4: np.ndarray) -> bool:
-    """Return whether the boxes are moved along the diagonal, as another scale moves them."""
-    before_2, after_2 = _measure_margins(bounds_N4)
-    return bool(max((after_2 - before_2).min(), (before_2 - after_2).min()) >= MIN_MARGIN_GAP)
-
-
-def _leaves_strip_free(bounds_N4: np.ndarray) -> bool:
-    """Return whether the boxes end early on one axis, as on copies with another aspect ratio."""
-    before_2, after_2 = _measure_margins(bounds_N4)
-    return bool((after_2 - before_2).max() >= MIN_FREE_STRIP)
-
-
-def _describe_corner(bounds_N4: np.ndarray) -> str:
-    """Describe many different boxes that lie in the top left, as if the images ended there."""
-    before_2, after_2 = _measure_margins(bounds_N4)
+    Another scale moves boxes along the diagonal, and another aspect ratio leaves a strip free.
+    """
+    # These are the free shares of the width and the height, before and after nearly all boxes.
+    before_2 = np.quantile(bounds_N4[:, :2], 0.05, 0)
+    after_2 = 1 - np.quantile(bounds_N4[:, 2:], 0.95, 0)
+    is_off_centre = max((after_2 - before_2).min(), (before_2 - after_2).min()) >= MIN_MARGIN_GAP
     is_varied = len(np.unique(bounds_N4, axis=0)) >= MIN_CORNER_IMAGES
-    if not (
-        is_varied and _is_off_centre(bounds_N4) and (after_2 > MIN_MARGIN_RATIO * before_2).all()
-    ):
-        return ""
-    return (
+    if not (is_varied and is_off_centre and (after_2 > MIN_MARGIN_RATIO * before_2).all()):
+        return bool(is_off_centre or (after_2 - before_2).max() >= MIN_FREE_STRIP), ""
+    return True, (
         f"Nearly all boxes of {len(bounds_N4)} sampled images lie in the left {1 - after_2[0]:.0%} "
         f"and the top {1 - after_2[1]:.0%}, as if they were drawn on smaller copies."
     )

@@ -75,7 +75,8 @@ def check_model_and_data(
     logits_BK = batch.compute_logits(batch.x_BCHW)
 
     report = CheckReport()
-    _describe_model_and_images(report, batch)
+    report.facts["model"] = f"{model.name}, weights {model.weights_hash[:8]}"
+    report.facts["images"] = f"{len(samples)}, {int((batch.labels_B >= 0).sum())} of them labelled"
     if answer is not None:
         _check_answers(report, batch)
     elif model.output != "scalar":
@@ -119,14 +120,6 @@ def _read_first_images(
             "choose other data."
         )
     return samples, torch.stack(tensors)
-
-
-def _describe_model_and_images(report: CheckReport, batch: CheckBatch) -> None:
-    """Add the model's name and the number of images to the facts."""
-    report.facts |= {
-        "model": f"{batch.model.name}, weights {batch.model.weights_hash[:8]}",
-        "images": f"{len(batch.x_BCHW)}, {int((batch.labels_B >= 0).sum())} of them labelled",
-    }
 
 
 def _check_answers(report: CheckReport, batch: CheckBatch) -> None:

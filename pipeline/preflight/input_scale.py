@@ -8,7 +8,7 @@ from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD
 from torch import Tensor
 
 from ..models import Model
-from ..models.weight_files.releases import has_released_imagenet_head
+from ..models.weight_files.release_files import has_released_imagenet_head
 from .preprocessing import Variant
 
 IMAGENET_NORMALISATION = {"mean": IMAGENET_DEFAULT_MEAN, "std": IMAGENET_DEFAULT_STD}

@@ -28,7 +28,6 @@ from ..studies.base.work.class_matching import describe_match, describe_surplus_
 from . import guesses
 from .classified_sample import ClassifiedSample
 from .input_scale import describe_other_normalisation, describe_wrong_scale
-from .known_people import describe_unknown_people
 from .label_agreement import IMAGES_PER_STEP, Alternative, find_better_setup
 from .label_shift import find_shift
 
@@ -39,6 +38,7 @@ TIME_LIMIT_WARNING = (
     "missed a mistake."
 )
 TIME_LIMIT_S = 20.0
+MIN_MISSED_FACES = 16
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -148,7 +148,7 @@ def _measure(
     swapped_colours = "" if is_untrained or misfit else guesses.doubt_colours(sample)
     better = None if is_untrained or misfit else _find_alternative(settings, sample)
     if not (better or misfit) and settings.get("target") == "label":
-        misfit = "" if is_untrained and len(sample) else describe_unknown_people(sample)
+        misfit = "" if is_untrained and len(sample) else _describe_unknown_people(sample)
     if not (is_untrained or misfit):
         # An audit reports a model that is at chance under every order as such.
         misfit = guesses.doubt_order(sample, better, is_needed=needs_labels, is_audit=is_audit)
@@ -219,3 +219,27 @@ def _was_overruled(out: str, model: Model, data: Shards) -> bool:
         for kind in load_row_kinds()
         for stored in RunDir(out, kind).read_stored_settings()
     )
+
+
+def _describe_unknown_people(sample: ClassifiedSample) -> str:
+    """Return a message if the model has no class for any sampled person, or misses every face."""
+    if len(sample):
+        is_unknown = len(sample) >= MIN_MISSED_FACES and not sample.mark_correct().any()
+    else:
+        is_unknown = not sample.failures and not sample.is_out_of_time
+    if not (is_unknown and _are_labels_people(sample.data)):
+        return ""
+    return (
+        "The model knows none of the people in a sample of these images. The official splits of "
+        "CelebA and VGGFace2 share no person. Pack the faces with source.held_out=0.2, which "
+        "splits each person's images, and use a model of that training split."
+    )
+
+
+def _are_labels_people(data: Shards) -> bool:
+    """Return whether the first sample's class is its identity, as the readers of faces write it."""
+    try:
+        record = json.loads(data.read(next(data.index()), ["json"]).members["json"])
+        return record["class_name"] in (record["identity"], record["attributes"].get("name"))
+    except ValueError, KeyError, TypeError, AttributeError, StopIteration:
+        return False

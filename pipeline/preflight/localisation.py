@@ -85,25 +85,14 @@ def _measure_against_other_class(
 
     There are no pairs if an answer is explained, because all images then have the same target.
     """
-    partners = _pair_with_other_class(targets)
+    partners = {}  # Each image gets the next image, cyclically, that has a different target.
+    for i, target in enumerate(targets):
+        if others := [j for j in (*range(i + 1, len(targets)), *range(i)) if targets[j] != target]:
+            partners[i] = others[0]
     if len(partners) < MIN_IMAGES_FOR_SIGNIFICANCE:
         return {}
     scenes = plant_images(batch.x_BCHW[list(partners)], batch.x_BCHW[list(partners.values())])
     return dict(measure_localisation(batch.model, methods, scenes, [targets[i] for i in partners]))
-
-
-def _pair_with_other_class(targets: list[int]) -> dict[int, int]:
-    """Map the index of each image to the next image, cyclically, that has a different target.
-
-    The result is empty if all images have the same target.
-    """
-    partners = {}
-    for i, target in enumerate(targets):
-        for j in (*range(i + 1, len(targets)), *range(i)):
-            if targets[j] != target:
-                partners[i] = j
-                break
-    return partners
 
 
 def _assess_method(

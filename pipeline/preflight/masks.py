@@ -16,7 +16,6 @@ from ..inference.players.object_masks import read_mask_files
 from ..models.preprocessing import locate_input_pixels
 from ..studies.base.work import Work
 from .box_readings import CONFIRMING_ADVICE, BoxJudge, Reading, decode_thumbnails
-from .probe import Probe
 from .sampling import read_annotated_images
 
 
@@ -34,9 +33,8 @@ class MaskedImage(NamedTuple):
     whole_4: np.ndarray
 
 
-def check_masks(probe: Probe) -> None:
+def check_masks(work: Work) -> None:
     """Refuse masks whose outlines fit the images far better in another place."""
-    work = probe.work
     if work.data.box_size == 1:
         return
     readers = {

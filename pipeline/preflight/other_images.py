@@ -1,5 +1,9 @@
 """Test that the images get the partners of their mosaics, and their donors."""
 
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import islice
+
 from ..attribution.metrics.mosaic import N_PARTNERS
 from ..errors import UsageError
 from ..inference.engine import Engine
@@ -8,21 +12,31 @@ from ..inference.masking.zero import Zero
 from ..inference.players import View
 from ..studies.base.work import Work
 from ..studies.base.work.draws import MAX_CANDIDATES, Draw, ImageDraws
-from .probe import Probe
+
+N_IMAGES = 2
+MAX_TRIED_IMAGES = 16
 
 
-def check_other_images(probe: Probe) -> None:
+def check_other_images(work: Work) -> None:
     """Make each draw of a run for a few images, and raise UsageError if one cannot succeed.
 
     A draw fails only if nearly all images are unsuitable, so it would fail for most images.
     """
-    work = probe.work
+    views = list(islice(_iter_views(work), N_IMAGES)) if work.draws else []
     for draw in work.draws.values():
-        for view in probe.views:
+        for view in views:
             if draw.is_for_mosaic:
                 _check_partners(work, draw, view)
             else:
                 _check_donors(work, draw, view)
+
+
+def _iter_views(work: Work) -> Iterator[View]:
+    """Yield readable images from all over the data set, as the model sees them."""
+    for ref in work.iter_spread_refs(MAX_TRIED_IMAGES, ignored=("slice",)):
+        with suppress(ValueError):  # The run stores this error in the row of the image.
+            sample, image_CHW = work.load_image(ref)
+            yield View(image_CHW, work.model.preprocessing, sample)
 
 
 def _check_partners(work: Work, draw: Draw, view: View) -> None:

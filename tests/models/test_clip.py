@@ -32,9 +32,8 @@ from pixel_quorum.inference.players.patch_grid import PatchGrid
 from pixel_quorum.models import clip as settings
 from pixel_quorum.models import timm_clip
 from pixel_quorum.models.class_prompts import resolve_class_names, resolve_templates
-from pixel_quorum.models.clip import Clip
+from pixel_quorum.models.clip import Clip, TextPrototypes, load_or_compute_prototypes
 from pixel_quorum.models.dual_encoder import DualEncoder
-from pixel_quorum.models.text_prototypes import TextPrototypes, load_or_compute_prototypes
 from pixel_quorum.studies.base import work
 from tests.support.games import compute_masked_logits, prepare_masking
 from tests.support.small_clip import SIZE, WIDTH, randomise_weights, save_small_models

@@ -23,7 +23,6 @@ from ...inference.game import Game
 from ...inference.masking import Masking, WholeImageProgram
 from ...inference.masking.zero import Zero
 from ...models import Model
-from ...models.layers import make_example_image
 from ...models.map_layouts import ImageTokenLayout, MapLayout, expose_feature_maps
 from ...models.merged_layers import ORIGINAL_LAYERS, trace_output_use
 from .base import MethodCoroutine, ScoringMethod, use_for_all_objectives
@@ -123,7 +122,7 @@ class Captum(ScoringMethod):
 
         is_deeplift = "DeepLift" in self._class_name
         rules = (NON_LINEAR, SUPPORTED_NON_LINEAR) if is_deeplift else (RELU, [nn.ReLU])
-        x_1CHW = make_example_image(model.preprocessing["input_size"]).to(model.device, model.dtype)
+        x_1CHW = model.make_example_image()
         network = WithActivationLayers(model.module, *rules, x_1CHW)
         if not (network.has_activations or is_deeplift):
             raise UsageError(

@@ -17,7 +17,6 @@ from ...models.questions import QuestionNetwork
 from ...models.rule_trials import (
     OVERRIDES,
     Rules,
-    make_trial_image,
     run_once,
     trace_projections,
 )
@@ -48,7 +47,7 @@ def describe_rules(model: Model, rules: Rules, *, has_linear_gamma: bool = False
 @run_once
 def _has_earlier_rules(model: Model, rules: Rules) -> bool:
     with FunctionOverrides(OVERRIDES[rules]):
-        image_1CHW = make_trial_image(model).requires_grad_().clone()
+        image_1CHW = model.make_example_image().requires_grad_().clone()
         notes = count_notes(model.module(image_1CHW), RULE_TOPIC)
     if rules == "lrp":
         return notes.keys() <= {"product", "cnn"}

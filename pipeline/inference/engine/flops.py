@@ -8,7 +8,6 @@ from torch.utils.flop_counter import FlopCounterMode
 
 from ...models import Model
 from ...models.cpu_passes.conv_fusion import FUSED_FLOP_FORMULAS
-from ...models.layers import make_example_image
 
 
 class _NoModuleTracker(nullcontext):
@@ -31,7 +30,7 @@ class TotalFlopCounter(FlopCounterMode):
 
 def count_forward_flops(model: Model) -> int:
     """Run a model on one image, and return the FLOPs of that pass."""
-    x_1CHW = make_example_image(model.preprocessing["input_size"]).to(model.device, model.dtype)
+    x_1CHW = model.make_example_image()
     with torch.no_grad(), TotalFlopCounter() as counter:
         model.module(x_1CHW)
     return counter.get_total_flops()

@@ -1,17 +1,28 @@
-"""Recognise the file of a release of timm or torchvision, whichever loader is given that file."""
+"""Recognise a release of timm or torchvision, in a file or in a caller's module.
+
+The number of a module's outputs does not tell, because many networks are fine-tuned with all 1,000
+outputs left in place. Its head is therefore compared with the downloaded files of the releases.
+"""
 
 import hashlib
 import math
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import huggingface_hub
 import timm
+import torch
 import torchvision.models
+from torch import Tensor, nn
 
+from ...data.classes.class_matching import N_IMAGENET_CLASSES
+from ...errors import UsageError
 from ..image_processors import compute_crop_pct
 from ..preprocessing import PREPROCESSING_KEYS
+from .checkpoint_files import load_checkpoint_file
 
 HUB_WEIGHTS_FILES = ("model.safetensors", "pytorch_model.bin")
 RENORMALISING_NETWORKS = ("googlenet", "inception_v3")
@@ -120,3 +131,42 @@ def _has_content(path: Path, release: Any) -> bool:
         return False
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest().startswith(published_hash[1])
+
+
+def has_released_imagenet_head(module: nn.Module) -> bool:
+    """Check whether a module still has the head of an ImageNet release of timm or torchvision.
+
+    Nothing is downloaded. Only the files in the caches of the hub and of PyTorch are read.
+
+    The last weight matrix must have 1,000 rows and equal a tensor of such a file.
+    """
+    matrices = [weight for weight in module.parameters() if weight.ndim > 1]
+    if not matrices or len(matrices[-1]) != N_IMAGENET_CLASSES:
+        return False
+    head = matrices[-1].detach().cpu()
+    for path in _iter_release_files(module):
+        with suppress(UsageError):
+            tensors = load_checkpoint_file(path).values()
+            fitting = (x for x in tensors if isinstance(x, Tensor) and x.shape == head.shape)
+            if any(torch.equal(tensor.to(head.dtype), head) for tensor in fitting):
+                return True
+    return False
+
+
+def _iter_release_files(module: nn.Module) -> Iterator[str]:
+    """Yield the cached files from which timm or torchvision may have loaded the module."""
+    urls = []
+    for part in module.modules():
+        config = getattr(part, "pretrained_cfg", None) or {}
+        urls.append(config.get("url") or "")
+        repository = config.get("hf_hub_id") or ""
+        for name in HUB_WEIGHTS_FILES:
+            if repository.startswith("timm/"):
+                path = huggingface_hub.try_to_load_from_cache(repository, name)
+                yield from [path] if isinstance(path, str) else []
+    if any(type(part).__module__.startswith("torchvision.models") for part in module.modules()):
+        n_parameters = sum(weight.numel() for weight in module.parameters())
+        releases = (release for _, release in _iter_torchvision_releases(None))
+        urls += [item.url for item in releases if item.meta["num_params"] == n_parameters]
+    paths = (Path(torch.hub.get_dir(), "checkpoints", Path(url).name) for url in urls if url)
+    yield from (str(path) for path in paths if path.is_file())
