@@ -161,7 +161,7 @@ def list_marked_curves(config: FiguresConfig, curves: list[MeanCurve]) -> str:
 def draw_grids(config: FiguresConfig, styles: MethodStyles) -> Iterator[tuple[str, Figure]]:
     """Draw the grids of images by methods, and print why any image is left out of them."""
     from pixel_quorum.analysis.report.file_names import slugify_distinctly
-    from pixel_quorum.analysis.report.image_rows import read_image_rows
+    from pixel_quorum.analysis.report.image_reader import read_image_rows
     from pixel_quorum.analysis.statistics.attributes import select_subset
     from pixel_quorum.analysis.statistics.stored_rows import StoredRows
     from pixel_quorum.curves.report.gallery_tiles import OrderGallery

@@ -41,7 +41,7 @@ def main(settings: dict[str, Any]) -> None:
     """Draw the figure of one image, and print the path of the file."""
     from pixel_quorum.analysis.report import figures
     from pixel_quorum.analysis.report.file_names import key_to_file_name
-    from pixel_quorum.analysis.report.image_rows import read_image_rows
+    from pixel_quorum.analysis.report.image_reader import read_image_rows
     from pixel_quorum.analysis.report.method_styles import MethodStyles
     from pixel_quorum.core.storage import open_rows, write_output
     from pixel_quorum.curves.report import image_figure

@@ -60,10 +60,12 @@ def _check_images(settings: Mapping[str, Any]) -> dict[str, Any]:
 
 def run_sweep(sweep: Sweep) -> int:
     """Compute the missing masks of every run of a sweep, and return the exit status."""
-    from pixel_quorum.runtime.completion import complete_sweep
+    from pixel_quorum.runtime.completion import compute_sweep, print_cells
     from pixel_quorum.studies.undesirable.rows import MASKS
 
-    return complete_sweep("undesirable", MASKS, sweep, _check_images)
+    results = compute_sweep("undesirable", MASKS, sweep, _check_images)
+    print_cells(results)
+    return results.exit_status
 
 
 @entry_point("undesirable", UndesirableConfig, sweep=run_sweep)

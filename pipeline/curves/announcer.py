@@ -56,7 +56,7 @@ def estimate_seconds(worklist: Worklist) -> float:
     from .forecast import CurvesForecast, time_maskings
 
     work = cast("CurvesWork", worklist.work)
-    for lease in islice(worklist.build_leases(worklist.list_spans()), MAX_TRIED_IMAGES):
+    for lease in islice(worklist.build_leases(worklist.images), MAX_TRIED_IMAGES):
         forecast = CurvesForecast(work, lease.missing_rows, list(lease.orders))
         try:
             if (sample := forecast.sample_passes([lease.ref])) is None:

@@ -27,7 +27,7 @@ from ..studies.base.differences import (
     find_differences,
     format_differences,
 )
-from ..studies.base.work import Row, resolve_target
+from ..studies.base.work import resolve_target
 from .evaluation import Evaluation
 from .rows import CURVES
 from .transfer import GEOMETRY_KEYS
@@ -309,7 +309,13 @@ def _read_stored_order(
         (row,) = rows
         if row["order_fingerprint"] is None:
             return None
-        return StoredOrder(row["order_fingerprint"], _get_source_model(row, variant.preprocessing))
+        geometry = {key: variant.preprocessing.get(key) for key in GEOMETRY_KEYS}
+        source_model = SourceModel(  # Another model may have scored the order in this row.
+            model=str(row["order_model"] or row["model"]),
+            weights=str(row["order_weights"] or row["weights"]),
+            geometry=json.dumps(geometry, sort_keys=True),
+        )
+        return StoredOrder(row["order_fingerprint"], source_model)
     return None
 
 
@@ -319,15 +325,6 @@ def _interleave_parts(variants: Sequence[RunVariant]) -> Iterator[tuple[RunVaria
         for variant, part_name in zip(variants, part_names, strict=True):
             if part_name is not None:
                 yield variant, part_name
-
-
-def _get_source_model(row: Row, preprocessing: Settings) -> SourceModel:
-    """Return the model that computed a row's order, even if another model scored it in that row."""
-    return SourceModel(
-        model=str(row["order_model"] or row["model"]),
-        weights=str(row["order_weights"] or row["weights"]),
-        geometry=json.dumps({key: preprocessing.get(key) for key in GEOMETRY_KEYS}, sort_keys=True),
-    )
 
 
 def _format_sorted(values: Iterable[object]) -> str:

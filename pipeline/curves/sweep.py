@@ -5,7 +5,6 @@ import sys
 from collections.abc import Container, Sequence
 from functools import partial, reduce
 
-from ..core.components.options import Settings
 from ..core.storage import Storage
 from ..runtime.completion import compute_sweep, print_cells, print_failed_rows
 from ..runtime.config.sweeps import iterate_valid_settings
@@ -38,9 +37,11 @@ def sweep_main_job(sweep: Sweep, optional_methods: Container[str] = ()) -> int:
     try:
         if results.search_cell is None:
             _report_grid(sweep, results.cells, failures)
-        else:
+        else:  # The report of a search includes the trials of earlier commands.
             settings = sweep.compose(results.search_cell.options).settings
-            _report_search(settings, results.cells, failures)
+            cells = load_cell_records(Storage(str(settings["out"])))
+            if cells or any(result.has_successful_rows for result in results.cells):
+                write_report(settings, cells=cells, notes=failures)
     finally:
         for failure in failures:
             print(f"error: {failure}", file=sys.stderr)
@@ -49,19 +50,15 @@ def sweep_main_job(sweep: Sweep, optional_methods: Container[str] = ()) -> int:
 
 def compute_cells(sweep: Sweep, optional_methods: Container[str]) -> SweepResult:
     """Compute the missing rows of all cells, without a report."""
-    complete = partial(_complete_cell, sweep, optional_methods)
+
+    def complete(session: RunSession, cell: Combination) -> Outcome:
+        settings = sweep.compose(cell.options).settings  # These include those of `run` alone.
+        check_run_directory(settings)
+        return retry_without_unusable_method(
+            lambda x: session.complete(prepare_run(x), cell.name), settings, optional_methods
+        )
+
     return compute_sweep("curves", CURVES, sweep, prepare_run, complete)
-
-
-def _complete_cell(
-    sweep: Sweep, optional_methods: Container[str], session: RunSession, cell: Combination
-) -> Outcome:
-    """Compute the rows of one cell, and score its orders under any `curve_maskings`."""
-    settings = sweep.compose(cell.options).settings  # These include the settings of `run` alone.
-    check_run_directory(settings)
-    return retry_without_unusable_method(
-        lambda x: session.complete(prepare_run(x), cell.name), settings, optional_methods
-    )
 
 
 def _report_grid(sweep: Sweep, results: Sequence[CellResult], failures: Sequence[str]) -> None:
@@ -74,12 +71,3 @@ def _report_grid(sweep: Sweep, results: Sequence[CellResult], failures: Sequence
         settings = sweep.compose(own[0].cell.options).settings
         scope = reduce(operator.or_, (result.outcome.scope for result in own if result.outcome))
         write_report(settings, scope=scope, cells=[result.record for result in own], notes=failures)
-
-
-def _report_search(
-    settings: Settings, results: Sequence[CellResult], failures: Sequence[str]
-) -> None:
-    """Write the report of all trials, including those of earlier commands."""
-    cells = load_cell_records(Storage(str(settings["out"])))
-    if cells or any(result.has_successful_rows for result in results):
-        write_report(settings, cells=cells, notes=failures)

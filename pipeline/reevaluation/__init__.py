@@ -5,8 +5,7 @@ The verdict is "pass", "regression" or "inconclusive".
 - `run` has the sequence of the command.
 - `baselines` stores and loads the named runs that checkpoints are compared with.
 - `promotion` makes a run a baseline, and `locations` finds its files from any directory.
-- `checkpoint_model` loads a checkpoint with its `checkpoint_preprocessing`, and checks its classes.
-- `reused_heatmaps` finds the files that explain other weights, and so test nothing.
+- `checkpoint_model` loads a checkpoint with its preprocessing, and checks its classes.
 - `first_pass` classifies the images, so that a certain regression spares the searches.
 - `predictions` pairs the predictions, and `accuracy` compares them within the `image_groups`.
 - `shortcuts` compares the repeated tests of findings.
@@ -15,6 +14,6 @@ The verdict is "pass", "regression" or "inconclusive".
 - `collapse` tests that confidence itself.
 - `verdicts` tests the differences against their `tolerances`.
 - `age` says whether the checkpoint is new, and whether it is too old.
-- `result` formats the outcome with its `causes`, and `history` records it for the `trend`.
+- `result` formats the outcome with its `causes`, and `history` records it for the report's trend.
 - `comparison` runs these steps and writes the `report`.
 """

@@ -6,12 +6,14 @@ from dataclasses import asdict, replace
 from shlex import quote
 from typing import Any
 
+import yaml
+
 from ..analysis import statistics
-from ..analysis.report import Section, page
+from ..analysis.report import page
 from ..analysis.report.method_styles import MethodStyles
 from ..analysis.report.tables import Table
 from ..core.components.options import read_options
-from ..core.storage import RowScope, RunView, Storage
+from ..core.storage import RowScope, RunDir, RunView, Storage
 from ..core.storage.gaps import list_gaps
 from ..core.system.terminal import announce_if_slow
 from ..data.listings import IMAGE_OPTIONS, share_listings
@@ -21,7 +23,6 @@ from .config.job_schemas import AggregateConfig
 from .report_choice import format_arguments, record_choice
 from .run.reuse.stamps import ShardStamps
 from .sweep import CellRecord, comparison, load_cell_records
-from .sweep.cell_scope import select_cell_scope
 from .sweep.comparison import CellScores
 
 SHARED_SETTINGS = ("out", "tracking", "plugins", "display_names")
@@ -76,7 +77,9 @@ def aggregate_and_report(
     scored_cells = _score_cells(settings, summaries, sweep_cells)
     if scored_cells:
         subject = " ".join(filter(None, (summary.subject for summary in summaries)))
-        table = _save_sweep_table(run, scored_cells, subject)
+        table = replace(comparison.build_sweep_table(scored_cells), subject=subject)
+        statistics.save_summary(run, "sweep", table.records)
+        _save_table(run, "sweep", table)
         # The main job has shown these means as methods by cells.
         paragraphs += [table.to_text()] * all("cells" not in x.document for x in summaries)
 
@@ -84,7 +87,11 @@ def aggregate_and_report(
     _remove_other_tables(run, [*tables, "sweep"] if scored_cells else list(tables))
 
     with announce_if_slow("Writing the report ...", sys.stderr):
-        sections = _build_study_sections(summaries, config.gallery)
+        # A gallery also includes the images that any section links to.
+        linked = (
+            [x for summary in summaries for x in summary.linked_images] if config.gallery else []
+        )
+        sections = [summary.build_section(config.gallery, linked) for summary in summaries]
         if scored_cells:
             sections.append(comparison.build_sweep_section(scored_cells))
         report_path = page.write_report(
@@ -198,17 +205,6 @@ def _list_notes(summaries: Sequence[StudySummary]) -> list[str]:
     return [line for line in lines if line]
 
 
-def _save_sweep_table(run: Storage, scored_cells: Sequence[CellScores], subject: str) -> Table:
-    """Write the table of a sweep's cells as sweep.parquet, sweep.csv and in tables/.
-
-    A cell is one run of a sweep, with one value for each swept setting.
-    """
-    table = replace(comparison.build_sweep_table(scored_cells), subject=subject)
-    statistics.save_summary(run, "sweep", table.records)
-    _save_table(run, "sweep", table)
-    return table
-
-
 def _save_table(run: Storage, name: str, table: Table) -> None:
     """Write a table to `<out>/tables` in each of its file formats."""
     for extension, content in table.to_all_formats().items():
@@ -240,14 +236,12 @@ def _remove_other_tables(run: Storage, names: Sequence[str]) -> None:
                 run.remove(run.path("tables", file))
 
 
-def _build_study_sections(
-    summaries: Sequence[StudySummary], n_gallery_images: int
-) -> list[Section]:
-    """Build each study's section of the HTML report.
+def select_cell_scope(run: RunDir, options: Mapping[str, str]) -> RowScope:
+    """Return the requests of the last command that have these values of `dataset`'s settings."""
 
-    A gallery also includes the images that any section links to, unless `n_gallery_images` is 0.
-    """
-    linked_images = []
-    if n_gallery_images:
-        linked_images = [image for summary in summaries for image in summary.linked_images]
-    return [summary.build_section(n_gallery_images, linked_images) for summary in summaries]
+    def has_values(dataset: Mapping[str, Any]) -> bool:
+        values = ((dataset.get(x.removeprefix("dataset.")), text) for x, text in options.items())
+        return all(str(value) == text or value == yaml.safe_load(text) for value, text in values)
+
+    entries = run.scope.entries if isinstance(run, RunView) else ()
+    return RowScope(tuple(entry for entry in entries if has_values(entry.settings.dataset)))

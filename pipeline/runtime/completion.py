@@ -63,19 +63,6 @@ def print_failed_rows(outcome: Outcome) -> None:
         print(f"{end_sentence(outcome.failure_summary)} {RETRY_HINT}")
 
 
-def complete_sweep(study: str, kind: RowKind, sweep: Sweep, prepare: PrepareSettings) -> int:
-    """Run the cells of a sweep, and print a table with the result of each cell.
-
-    A cell is one run of a sweep, with one value for each swept setting.
-
-    `prepare` is applied to the settings of each cell. The returned exit status is 0 if every cell
-    succeeded, 2 if every cell had a usage error, and 1 otherwise.
-    """
-    results = compute_sweep(study, kind, sweep, prepare)
-    print_cells(results)
-    return results.exit_status
-
-
 def print_cells(results: SweepResult) -> None:
     """Print the row counts of each cell, and the command that summarises the rows."""
     total = results.total

@@ -5,7 +5,7 @@ import torch
 
 from pixel_quorum.attribution.methods import Attribution
 from pixel_quorum.core.storage import parts
-from pixel_quorum.curves.disk_space import estimate_stored_bytes
+from pixel_quorum.curves.costs import estimate_stored_bytes
 from pixel_quorum.curves.explainer import encode_attribution
 from pixel_quorum.curves.rows import SCHEMA
 

@@ -86,7 +86,7 @@ def run_inline(settings: dict, retry: bool = False) -> tuple[RunDir, int, int]:
         deadline_s=60,
         engine_thread=EngineThread(pytest.fail),
     )
-    image_pipeline.add_leases(worklist.build_leases(worklist.list_spans()))
+    image_pipeline.add_leases(worklist.build_leases(worklist.images))
     n_remaining, deadline = len(worklist.images), time.monotonic() + 60
     while n_remaining and time.monotonic() < deadline:
         n_remaining -= len(image_pipeline.wait_for_report(low_watermark=10**6, timeout_s=0.2).done)

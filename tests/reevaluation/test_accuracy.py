@@ -15,8 +15,8 @@ from pixel_quorum.reevaluation.accuracy import PredictionTests
 from pixel_quorum.reevaluation.baselines import Baseline
 from pixel_quorum.reevaluation.image_groups import ImageGroups
 from pixel_quorum.reevaluation.predictions import pair_predictions
+from pixel_quorum.reevaluation.report import plot_trend
 from pixel_quorum.reevaluation.result import RegressionCheckResult
-from pixel_quorum.reevaluation.trend import plot_trend
 from pixel_quorum.reevaluation.verdicts import DecisionRule, decide_quantities
 
 RULE = DecisionRule(confidence=0.95, power=0.8)

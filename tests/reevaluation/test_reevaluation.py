@@ -15,7 +15,7 @@ from pixel_quorum.curves.comparison.drift import compute_drift
 from pixel_quorum.curves.comparison.matching import match_rows
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
-from pixel_quorum.reevaluation import baselines, history, trend
+from pixel_quorum.reevaluation import baselines, history, report
 from pixel_quorum.reevaluation.baseline_settings import list_baseline_evaluations
 from pixel_quorum.reevaluation.box_overlap import add_box_overlap
 from pixel_quorum.reevaluation.quantities import collect_quantities
@@ -313,7 +313,7 @@ def test_repeated_reevaluation_adds_no_history_record(tmp_path):
     records, is_new = history.add_to_history(
         directory, history.build_history_record({"sides": 1}, result, days[0])
     )
-    assert is_new and trend.plot_trend(records) == ""
+    assert is_new and report.plot_trend(records) == ""
     repeated, is_new = history.add_to_history(
         directory, history.build_history_record({"sides": 1}, result, days[1])
     )
@@ -324,8 +324,8 @@ def test_repeated_reevaluation_adds_no_history_record(tmp_path):
         directory, history.build_history_record({"sides": 2}, result, days[2])
     )
     assert is_new and [record["first"] for record in extended] == [days[0], days[2]]
-    picture = trend.plot_trend(extended)
-    assert "<svg" in picture and picture == trend.plot_trend(extended)
+    picture = report.plot_trend(extended)
+    assert "<svg" in picture and picture == report.plot_trend(extended)
     (tmp_path / "history" / "x.json").write_text("[1]")
     with pytest.raises(UsageError, match=r"x.json is not a record of a regression check"):
         history.read_history(directory)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from pixel_quorum.runtime.run.schedule import CrashBisection, Image, Schedule, Span
+from pixel_quorum.runtime.run.schedule import CrashBisection, Image, Schedule
 
 SHARD_SIZE = 1000
 LATENCY_S = 0.01
@@ -92,10 +92,7 @@ class SimulatedCluster:
         self.completions: list[tuple[float, float]] = []  # The finish time and cost of each image.
         self.driver_s = 0.0
         self.driver_free_at = 0.0  # The time at which the driver has handled all reports so far.
-        for shard in range(-(-len(cost_n) // SHARD_SIZE)):
-            self.schedule.add_span(
-                Span(shard, 0, min(SHARD_SIZE, len(cost_n) - shard * SHARD_SIZE))
-            )
+        self.schedule.add_images(divmod(i, SHARD_SIZE) for i in range(len(cost_n)))
         for _ in range(actors):
             self.call_at(self.rng.uniform(0, start_s), self._start)
         self.schedule.starting_actors = actors
@@ -136,10 +133,9 @@ class SimulatedCluster:
     def _call(self, now: float, actor: SimulatedActor) -> None:
         """Top up an actor's queue and schedule its next report."""
         started_at = time.perf_counter()
-        spans = self.schedule.assign_images(actor.name, now)
+        images = self.schedule.assign_images(actor.name, now)
         state = self.schedule.states[actor.name]
         self.driver_s += time.perf_counter() - started_at
-        images = [image for span in spans for image in span.list_images()]
         actor.put(now, [(i, self._get_cost(i)) for i in images])
         actor.has_pending_call = bool(state.held)
         if not actor.has_pending_call:

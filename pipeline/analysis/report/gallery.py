@@ -1,23 +1,34 @@
 """Build the entries of the report's gallery: each image with the results that are drawn over it."""
 
+import io
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby, islice
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
+from PIL import Image
 
 from ...core.storage import RunDir
+from ...data.parsing.reply_phrases import split_at_phrase
 from ...errors import UsageError
 from ..statistics import IMAGE_COLUMNS
 from . import encoding
-from .answer_details import describe_answer, get_question_key
 from .content import IMAGE_ERROR_PREFIX, GalleryEntry, GroupName, ImageView
 from .image_reader import GalleryRow, RunImageReader
 
 DrawItems = Callable[[list[GalleryRow], RunImageReader], Iterable[Mapping[str, Any]]]
 """A study's function that turns the successful rows of a view into `ImageView.items`. The reader
 that it receives has already read the image."""
+ANSWER_COLUMNS = ("answer", "box", "region", "prompt", "reply", "phrase", "span")
+"""Rows that differ in these columns explain different outputs of the model."""
+ANSWER_DISPLAY_NAMES = {
+    "box": "box",
+    "mask": "region",
+    "words": "words",
+    "similarity": "similarity",
+}
 
 
 class Gallery:
@@ -50,7 +61,7 @@ class Gallery:
         `UsageError` of `draw` is raised, such as that for a plugin that is not allowed.
         """
         rows = [self.add_display_columns(row) for row in rows]
-        errors = sorted({f"{row['title']}: {row['error']}" for row in rows if not _is_ok(row)})
+        errors = sorted({f"{x['title']}: {x['error']}" for x in rows if x["status"] != "ok"})
         views: list[ImageView] = []
         regions: dict[str, str] = {}
         for view_rows in self._group_by_view(rows):
@@ -64,7 +75,7 @@ class Gallery:
                 continue
             items: list[Mapping[str, Any]] = []
             try:
-                items += draw([row for row in view_rows if _is_ok(row)], reader)
+                items += draw([row for row in view_rows if row["status"] == "ok"], reader)
             except UsageError:
                 raise
             except (ValueError, OSError) as error:
@@ -113,16 +124,11 @@ class Gallery:
         If all rows failed, the first row forms a view, so that the image is still shown.
         """
         groups: dict[Any, list[GalleryRow]] = {}
-        for row in [row for row in rows if _is_ok(row)] or rows[:1]:
+        for row in [row for row in rows if row["status"] == "ok"] or rows[:1]:
             model_input = (self.get_image_reader(row), row["model"])
             explained_output = (row["prediction"], row["target"], get_question_key(row))
             groups.setdefault((model_input, explained_output), []).append(row)
         return list(groups.values())
-
-
-def _is_ok(row: GalleryRow) -> bool:
-    """Return whether a row was computed successfully."""
-    return row["status"] == "ok"
 
 
 def _build_view(
@@ -139,3 +145,46 @@ def _build_view(
         mistaken=row["target"] != row["prediction"],
         items=items,
     )
+
+
+def get_question_key(row: Mapping[str, Any]) -> tuple[Any, ...]:
+    """Return a hashable key that is equal for rows that explain the same box, region or words."""
+    values = (row.get(column) for column in ANSWER_COLUMNS)
+    return tuple(tuple(value) if isinstance(value, list) else value for value in values)
+
+
+def describe_answer(
+    row: Mapping[str, Any], target: str, size_hw: tuple[int, int]
+) -> dict[str, Any]:
+    """Collect the data that the page needs to show a row's explained output.
+
+    Returns:
+        An empty dictionary if the row explains a class. Otherwise it has the answer's "kind" and a
+        one-line "title". Depending on the kind, it also has "box" (left, top, right, bottom),
+        "inside" (an image of the region, white on black), "prompt", and "parts" (the reply split
+        into substrings, of which those at odd indices are the explained phrase).
+    """
+    if row.get("answer") is None:
+        return {}
+    kind = ANSWER_DISPLAY_NAMES.get(row["answer"], row["answer"])
+    details: dict[str, Any] = {"kind": kind, "title": f"{kind}: {target}" if target else kind}
+    if row["box"]:
+        details["box"] = [round(float(coordinate), 1) for coordinate in row["box"]]
+    if row["region"]:
+        details["inside"] = encoding.encode_grey_image(_decode_region(row["region"], size_hw))
+    if row["prompt"]:
+        details["prompt"] = row["prompt"]
+    if row["reply"]:
+        phrase = row["phrase"] or row["reply"]
+        details["parts"] = split_at_phrase(row["reply"], phrase)
+        has_other_words = any(details["parts"][::2])
+        details["title"] = f"“{phrase}” in “{row['reply']}”" if has_other_words else f"“{phrase}”"
+    return details
+
+
+def _decode_region(png: bytes, size_hw: tuple[int, int]) -> np.ndarray:
+    """Return a mask of the given size that is 1 wherever the PNG is not black, and 0 elsewhere."""
+    with Image.open(io.BytesIO(png), formats=["PNG"]) as image:
+        mask = Image.fromarray(np.asarray(image) > 0)
+    height, width = size_hw
+    return np.asarray(mask.resize((width, height), Image.Resampling.NEAREST), np.float64)

@@ -1,4 +1,4 @@
-"""Load the images of a finished run again, using only what its directory stores."""
+"""Load the images of a finished run and their rows again, using only what its directory stores."""
 
 import hashlib
 import json
@@ -217,3 +217,23 @@ def _encode_regions(content: bytes, shape: tuple[int, ...]) -> tuple[str, str]:
     """Return the name and the data URI of regions, given their bytes as uint16."""
     encoded = encoding.encode_regions(np.frombuffer(content, "<u2").reshape(shape))
     return hashlib.sha256(encoded.encode()).hexdigest()[:12], encoded
+
+
+def read_image_rows(run: RunDir, key: str, shard: str | None = None) -> list[dict[str, Any]]:
+    """Read all rows of one image, including failed rows, or raise `UsageError`.
+
+    `shard` is needed only if several shards contain the key.
+    """
+    found = run.read(["dataset", "shard"], key=key).to_pylist()
+    rows = [row for row in found if shard in (None, row["shard"])]
+    if not rows:
+        scope = "" if shard is None else f" in shard={shard}"
+        raise UsageError(
+            f"key={key}: The run has no such image{scope}. Use a key that the run's report lists."
+        )
+    if len(shards := sorted({f"{row['dataset']}/{row['shard']}" for row in rows})) > 1:
+        raise UsageError(
+            f"key={key}: Several images have this key, in {', '.join(shards)}. Choose one with "
+            "shard=<name>."
+        )
+    return run.read(shard=rows[0]["shard"], key=key).to_pylist()

@@ -5,12 +5,11 @@ images are written to chunk files beside it and are loaded on demand. The chunks
 because a page that is opened from disk may load scripts but may not fetch data.
 """
 
-import base64
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import chain, count, islice
+from itertools import batched, chain, islice
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +23,8 @@ from ...core.system.failures import group_failure_reasons
 from ..statistics import IMAGE_COLUMNS
 from . import overlays
 from .bundle import bundle_scripts, read_style_sheets, read_uplot_script
-from .content import CurveChart, GalleryEntry, MeanCurve, Section
+from .content import CurveChart, GalleryEntry, Section
+from .encoding import encode_unit_uint8
 from .glossary import select_glossary
 from .method_styles import COLOURS
 from .provenance import collect_provenance
@@ -131,10 +131,9 @@ def _write_chunk_files(
     run: Storage, entries: Iterator[GalleryEntry], index: list[dict[str, Any]]
 ) -> None:
     """Write the remaining entries to `report/images/<number>.js`, and append them to `index`."""
-    for chunk_number in count(1):
-        chunk_entries = list(islice(entries, IMAGES_PER_CHUNK))
-        if not chunk_entries:
-            return
+    for chunk_number, chunk_entries in enumerate(
+        batched(entries, IMAGES_PER_CHUNK, strict=False), 1
+    ):
         chunk = _build_chunk(chunk_entries, chunk_number, index)
         script = f"pixelQuorum.chunk({chunk_number}, {to_script_json(chunk)});\n"
         run.write(run.path("report", "images", f"{chunk_number}.js"), script.encode())
@@ -193,8 +192,8 @@ def _build_page_data(
             title: images for section in sections for title, images in section.image_groups.items()
         },
         "images": n_images,
-        "heat": _encode_colormap(overlays.HEAT_COLORMAP),
-        "signed": _encode_colormap(SIGNED_COLORMAP),
+        "heat": encode_unit_uint8(overlays.colour_map(np.arange(256), overlays.HEAT_COLORMAP)),
+        "signed": encode_unit_uint8(overlays.colour_map(np.arange(256), SIGNED_COLORMAP)),
         "confidence": 100 * confidence,
     }
 
@@ -202,7 +201,17 @@ def _build_page_data(
 def _chart_to_dict(chart: CurveChart) -> dict[str, Any]:
     """Return a chart as JSON-compatible values, with an entry for each curve of each line."""
     curves = [
-        {"name": line.name, "show": line.is_shown, **_curve_to_dict(curve)}
+        {
+            "name": line.name,
+            "show": line.is_shown,
+            "title": curve.name.title,
+            "n": curve.n,
+            "quantity": curve.quantity,
+            "subset": curve.subset,
+            "mark": "coarse estimate" if curve.is_coarse else "estimate" * curve.is_estimate,
+            "x": curve.x_G.round(4).tolist(),
+            **curve.band.to_chart_data(),
+        }
         for line in chart.lines
         for curve in line.curves
     ]
@@ -212,25 +221,6 @@ def _chart_to_dict(chart: CurveChart) -> dict[str, Any]:
         "quantity": chart.quantity,
         "curves": curves,
     }
-
-
-def _curve_to_dict(curve: MeanCurve) -> dict[str, Any]:
-    """Return a mean curve as JSON-compatible values, rounded to four decimals."""
-    return {
-        "title": curve.name.title,
-        "n": curve.n,
-        "quantity": curve.quantity,
-        "subset": curve.subset,
-        "mark": "coarse estimate" if curve.is_coarse else "estimate" * curve.is_estimate,
-        "x": curve.x_G.round(4).tolist(),
-        **curve.band.to_chart_data(),
-    }
-
-
-def _encode_colormap(name: str) -> str:
-    """Return the 256 RGB colours of a Matplotlib colour map as bytes in base64."""
-    colours = overlays.colour_map(np.arange(256), name)
-    return base64.b64encode((colours * 255).round().astype(np.uint8).tobytes()).decode()
 
 
 def to_script_json(value: Mapping[str, Any]) -> Markup:

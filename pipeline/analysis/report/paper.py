@@ -134,7 +134,8 @@ def draw_paper_figures(
         charts = []
         for objective in PIXEL_ACTIONS:
             own = (curve for curve in group if curve.objective == objective)
-            if lines := [_name_line(curve, labels, method_styles) for curve in own]:
+            titled = ((shorten_title(curve.name.title, labels), curve) for curve in own)
+            if lines := [ChartLine(method_styles.format_title(x), [curve]) for x, curve in titled]:
                 names = {"heading": objective, "objective": objective, "quantity": quantity}
                 charts.append(CurveChart(**names, lines=lines))
         for chart in charts:
@@ -158,11 +159,6 @@ def _build_file_prefixes(all_labels: Sequence[FigureLabels]) -> dict[FigureLabel
         texts[labels] = " ".join(filter(None, words))
     slugs = iter(slugify_distinctly(filter(None, texts.values())))
     return {labels: f"{next(slugs)}_" if text else "" for labels, text in texts.items()}
-
-
-def _name_line(curve: MeanCurve, labels: Sequence[str], styles: MethodStyles) -> ChartLine:
-    """Name a curve without the labels that its whole figure shares."""
-    return ChartLine(styles.format_title(shorten_title(curve.name.title, labels)), [curve])
 
 
 def draw_charts(

@@ -56,17 +56,20 @@ def format_interval(summary: Mapping[str, Any], name: str, number_format: str = 
     """Format a difference or a rate with both bounds, as in "0.032 [0.004, 0.071]".
 
     Unlike ±, the bounds show whether a difference is significant. `summary` has the columns
-    `<name>`, `<name>_low` and `<name>_high`. Decimals are added if a value would read as zero. A
-    NaN interval is left out, and a NaN mean gives "-".
+    `<name>`, `<name>_low` and `<name>_high`. Decimals are added if a value would read as zero.
     """
     mean, low, high = summary[name], summary[f"{name}_low"], summary[f"{name}_high"]
-    if math.isnan(mean):
-        return "-"
     known_values = [value for value in (mean, low, high) if not math.isnan(value)]
-    spec = choose_number_format(known_values, number_format)
-    if math.isnan(low):
-        return format(mean, spec)
-    return f"{mean:{spec}} [{low:{spec}}, {high:{spec}}]"
+    return format_bounds(mean, low, high, choose_number_format(known_values, number_format))
+
+
+def format_bounds(
+    value: float, low: float, high: float, number_format: str, separator: str = " "
+) -> str:
+    """Format a value with its bounds. A NaN interval is left out, and a NaN value gives "-"."""
+    if math.isnan(value) or math.isnan(low):
+        return format_number(value, number_format)
+    return f"{value:{number_format}}{separator}[{low:{number_format}}, {high:{number_format}}]"
 
 
 def format_number(value: float, number_format: str) -> str:

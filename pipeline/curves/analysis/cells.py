@@ -8,8 +8,8 @@ import numpy as np
 from ...core.cell_record import CellRecord
 from ...core.components.limits import OBJECTIVES
 from ...data.listings import IMAGE_OPTIONS
+from ...runtime.aggregation import select_cell_scope
 from ...runtime.sweep.cell_names import name_cells
-from ...runtime.sweep.cell_scope import select_cell_scope
 from ...runtime.sweep.definition import get_group_name
 from .cell_rankings import CellRanking
 from .columns import ColumnBuilder, GridColumn, join_objectives

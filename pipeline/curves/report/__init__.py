@@ -1,1 +1,1 @@
-"""Present the statistics of the main evaluation. Start with `views`."""
+"""Present the statistics of the main evaluation. Start with `document`."""

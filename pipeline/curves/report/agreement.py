@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from ...analysis.report.document import Output, TableBlock
-from ...analysis.report.tables import Record, Table, format_count_range
+from ...analysis.report.tables import Record, Table, format_bounds, format_count_range
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.agreement import Agreement
 from .metric_table import MetricTable
@@ -59,11 +59,8 @@ def _build_table(table: MetricTable, agreements: Sequence[Agreement]) -> Table:
     return replace(text, records=[_build_record(table, x) for x in agreements], for_paper=paper)
 
 
-def _format_tau(agreement: Agreement | None, separator: str) -> str:
-    if agreement is None or math.isnan(agreement.tau):
-        return "-"
-    interval = f"{separator}[{agreement.low:z.2f}, {agreement.high:z.2f}]"
-    return f"{agreement.tau:z.2f}{'' if math.isnan(agreement.low) else interval}"
+def _format_tau(pair: Agreement | None, separator: str) -> str:
+    return format_bounds(pair.tau, pair.low, pair.high, "z.2f", separator) if pair else "-"
 
 
 def _build_record(table: MetricTable, agreement: Agreement) -> Record:

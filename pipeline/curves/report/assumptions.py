@@ -8,7 +8,6 @@ from PIL import Image
 
 from ...analysis.report.encoding import encode_rgb_image
 from ...analysis.report.gallery import Gallery
-from ...analysis.report.image_reader import RunImageReader
 from ...core.facts import Fact
 from ...core.storage.parts import mark_value
 from ...data.decoding.images import read_sample_image
@@ -71,10 +70,6 @@ def draw_input(
         raise
     except ValueError, OSError:  # The gallery names the images that cannot be read.
         return None
-    return _draw_current_image(reader, key)
-
-
-def _draw_current_image(reader: RunImageReader, key: str) -> InputPicture:
     assert reader.view.sample is not None
     decoded = read_sample_image(reader.view.sample, reader.transform.channels)
     if isinstance(decoded, np.ndarray):  # It has more than 8 bits, or other channels.

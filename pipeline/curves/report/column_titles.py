@@ -61,8 +61,12 @@ def _read_definition(preset_text: str) -> str:
 def build_column_titles(columns: Sequence[GridColumn]) -> list[str]:
     """Return distinct titles. Equal titles get only what tells their columns apart."""
     titles = list(map(_name_column, columns))
-    for describe in (_describe_fill, _describe_preset, _describe_settings):
-        titles = _add_differences(titles, list(map(describe, columns)))
+    fills = [{"fill": str(x.labels.curve_masking).partition("(")[0]} for x in columns]
+    presets = [
+        {"preset": x.metric, "class": str(x.labels.judge).partition("(")[0]} for x in columns
+    ]
+    for details in (fills, presets, list(map(_describe_settings, columns))):
+        titles = _add_differences(titles, details)
     return number_twins(titles)
 
 
@@ -137,14 +141,6 @@ def _name_area(measure: re.Match[str]) -> str:
     quantity = QUANTITY_NAMES.get(quantity, quantity)
     name = f"mean {quantity}" if area == "mean" else f"{quantity} AUC".removeprefix("probability ")
     return f"{name}, {suffix.replace('_', ' ').strip()}" if suffix else name
-
-
-def _describe_fill(column: GridColumn) -> dict[str, str]:
-    return {"fill": str(column.labels.curve_masking).partition("(")[0]}
-
-
-def _describe_preset(column: GridColumn) -> dict[str, str]:
-    return {"preset": column.metric, "class": str(column.labels.judge).partition("(")[0]}
 
 
 def _describe_settings(column: GridColumn) -> dict[str, str]:

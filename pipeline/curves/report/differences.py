@@ -1,4 +1,4 @@
-"""Say where methods win and lose against a reference, in the terminal, the report and files."""
+"""Say where methods win and lose against a reference, or against their previous versions."""
 
 import math
 from collections.abc import Iterable, Iterator, Sequence
@@ -12,9 +12,10 @@ from ...attribution.metrics.direction import MORE_IS_BETTER
 from ...core.system.counts import format_count, join_words
 from ..analysis.aggregate import TableAggregate
 from ..analysis.differences import Contrast, Difference, Extreme
+from ..analysis.edits import Edit
 from .marks import ARROWS, OPTIMISED_MARK
 from .metric_table import MetricTable
-from .table_columns import TableColumns
+from .table_columns import TableColumn, TableColumns
 
 SCREEN_ROWS = 12
 """The rows of all tables in the terminal together."""
@@ -293,3 +294,25 @@ def _describe_intervals(aggregate: TableAggregate) -> str:
 
 def _shorten(name: str) -> str:
     return name if len(name) <= MAX_NAME_LENGTH else f"{name[: MAX_NAME_LENGTH - 3]}..."
+
+
+def build_edit_block(columns: TableColumns) -> Text:
+    """Return a line for each edited method in each column."""
+    lines = dict.fromkeys(  # Without a curve, both objectives give the same line.
+        _describe_edit(edit, column)
+        for column in columns
+        for edit in columns.aggregate.edits
+        if column.content.objective in (None, edit["objective"])
+        if edit["fingerprint"] in column.content.fingerprints
+    )
+    outputs, heading = Output.SCREENS | Output.ANY_TRACKER, "Difference from the previous version"
+    return Text("\n".join(lines), outputs, heading=heading, is_wrapped=False)
+
+
+def _describe_edit(edit: Edit, column: TableColumn) -> str:
+    interval = f" [{edit['low']:+.3f}, {edit['high']:+.3f}]" if math.isfinite(edit["low"]) else ""
+    return (
+        f"{column.name_method(edit['title'])}, {column.add_setup(column.title)}: "
+        f"{edit['difference']:+.3f}{interval} on {format_count(edit['n'], 'images')}: "
+        f"{edit['outcome']}"
+    )

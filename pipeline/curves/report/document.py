@@ -24,10 +24,8 @@ from ..analysis.aggregate import CurvesAggregate, TableAggregate
 from .agreement import build_agreement_blocks
 from .assumptions import format_statement, state_table
 from .best_method import find_best_methods
-from .cell_notes import build_file_block, list_cell_notes
-from .cells import build_cell_blocks
-from .differences import build_difference_blocks, format_differences
-from .edits import build_edit_block
+from .cells import build_cell_blocks, build_file_block, list_cell_notes
+from .differences import build_difference_blocks, build_edit_block, format_differences
 from .interactions import build_interaction_blocks
 from .maskings import build_masking_blocks
 from .mean_curves import build_tracker_charts, list_main_curves

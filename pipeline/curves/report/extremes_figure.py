@@ -83,7 +83,8 @@ def _build_grid(
         column: list[Picture | None] = [None] * (1 + len(methods))
         for number, method in enumerate(methods, start=1):
             cell = method.cells[contrast.index]
-            if row := next((row for row in rows if _is_row_of_cell(row, cell)), None):
+            own = (x for x in rows if x["fingerprint"] in cell.fingerprints and x["status"] == "ok")
+            if row := next((x for x in own if x["objective"] == cell.summary["objective"]), None):
                 reader = gallery.get_image_reader(row)
                 reader.read(image["shard"], image["key"])
                 score = f"{_find_score(table, cell, extreme.row):.3f}"
@@ -113,8 +114,3 @@ def _find_score(table: MetricTable, cell: GridCell, row_of_image: int) -> float:
     seeds = scores.scored_rows.arrange(cell.groups, scores.compared_value_N)
     image = table.aggregate.stored_rows.image_N[row_of_image]
     return float(seeds.keep_images(seeds.image_n == image).value_Rn.mean())
-
-
-def _is_row_of_cell(row: dict[str, str], cell: GridCell) -> bool:
-    is_own = row["fingerprint"] in cell.fingerprints and row["status"] == "ok"
-    return is_own and row["objective"] == cell.summary["objective"]

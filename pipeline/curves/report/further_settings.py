@@ -8,7 +8,7 @@ from typing import Any
 
 from ...data.listings import PATH_SETTINGS, SELECTION_SETTINGS
 from ...studies.base import AggregationOptions
-from ...studies.base.description import ResultDescription, StoredComponent
+from ...studies.base.description import StoredComponent
 from ...studies.base.statement import NamedResult
 
 UNLISTED_DATASET_SETTINGS = (
@@ -30,11 +30,12 @@ Part = tuple[str, Mapping[str, Any]]
 
 def list_further_settings(results: Sequence[NamedResult], options: AggregationOptions) -> str:
     """Return one sentence with the settings of each component, and those of the statistics."""
-    parts = [
-        *(part for result in results for part in _iter_shared_parts(result)),
-        *(_read_method(result.description) for result in results),
-        *map(_read_metric, results),
-    ]
+    parts = [part for result in results for part in _iter_shared_parts(result)]
+    for method in (result.description.method for result in results):
+        parts.append((f"method {method.name}", _read_component(method.component)))
+    for own in (result.description for result in results):
+        settings = _read_component(own.metric.component) | {"curve_points": own.metric.curve_points}
+        parts.append((f"metric {own.stored.metric_name}", settings))
     statistics = {name: x for name, x in vars(options).items() if name not in UNLISTED_OPTIONS}
     texts = ((title, _format_value(x)) for title, x in [*parts, ("statistics", statistics)])
     clauses = dict.fromkeys(f"{title} {text}" for title, text in texts if text)
@@ -62,17 +63,6 @@ def _iter_shared_parts(named: NamedResult) -> Iterator[Part]:
         yield "masking of curves", _read_component(result.metric.masking)
     yield "early stopping", stored.until if stored.until.get("method") else {}
     yield "other", result.other_settings
-
-
-def _read_method(result: ResultDescription) -> Part:
-    return f"method {result.method.name}", _read_component(result.method.component)
-
-
-def _read_metric(named: NamedResult) -> Part:
-    name, metric = named.description.stored.metric_name, named.description.metric
-    return f"metric {name}", _read_component(metric.component) | {
-        "curve_points": metric.curve_points
-    }
 
 
 def _read_component(component: StoredComponent) -> dict[str, Any]:

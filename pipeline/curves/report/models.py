@@ -1,10 +1,8 @@
 """Present the paired differences between the models of a sweep."""
 
-import math
-
 from ...analysis.report.document import AnyBlock, Output, TableBlock, Text
 from ...analysis.report.file_names import number_stems
-from ...analysis.report.tables import Table
+from ...analysis.report.tables import Table, format_bounds
 from ...analysis.statistics.intervals import Estimate
 from ...attribution.methods.pairs.details import SHARES
 from ...core.system.counts import format_count
@@ -77,8 +75,7 @@ def _build_model_table(
 def _format_difference(estimate: Estimate | None, spec: str) -> str:
     if estimate is None:
         return "-"
-    interval = f" [{estimate.low:+{spec}}, {estimate.high:+{spec}}]"
-    return f"{estimate.mean:+{spec}}{'' if math.isnan(estimate.low) else interval}"
+    return format_bounds(estimate.mean, estimate.low, estimate.high, f"+{spec}")
 
 
 def _describe_gaps(comparison: ModelComparison, metric_title: str) -> list[str]:

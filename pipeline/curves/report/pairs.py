@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from ...analysis.report.document import AnyBlock, Output, Pictures, TableBlock, Text
 from ...analysis.report.encoding import encode_rgb_image
 from ...analysis.report.gallery import Gallery
-from ...analysis.report.tables import Table, format_interval
+from ...analysis.report.tables import Table, format_bounds, format_interval
 from ...attribution.methods.pairs.details import DISTANCE_BANDS, SHARES, PairDetails
 from ...core.system.counts import format_count
 from ..analysis.aggregate import CurvesAggregate
@@ -41,7 +41,7 @@ def build_pair_blocks(aggregate: CurvesAggregate) -> dict[str, AnyBlock]:
     if not summaries:
         return {}
     rows = [
-        [title, *(_format_share(*summary.shares[name]) for summary in summaries)]
+        [title, *(format_bounds(*summary.shares[name], "z.0%") for summary in summaries)]
         for name, title in SHARES.items()
     ]
     limits = pairwise([0, *DISTANCE_BANDS.values()])
@@ -115,14 +115,6 @@ def _draw_tracked_examples(aggregate: CurvesAggregate, n_images: int) -> list[di
     ]
 
 
-def _format_share(share: float, low: float, high: float) -> str:
-    """Format a share as a percentage, with its interval if it has one. NaN gives a dash."""
-    if math.isnan(share):
-        return "-"
-    interval = "" if math.isnan(low) else f" [{low:z.0%}, {high:z.0%}]"
-    return f"{share:z.0%}{interval}"
-
-
 def _describe(summary: PairSummary) -> str:
     n_images = format_count(summary.n, "images")
     if summary.n_constant == summary.n:
@@ -130,7 +122,7 @@ def _describe(summary: PairSummary) -> str:
     found = f"No pair is confirmed in {n_images}."
     if summary.n_confirmed:
         found = f"A pair is confirmed in {summary.n_confirmed:,} of {n_images}."
-    singles, pairs, left = (_format_share(*summary.shares[name]) for name in SHARES)
+    singles, pairs, left = (format_bounds(*summary.shares[name], "z.0%") for name in SHARES)
     return (
         f"Single regions explain {singles} of the variance, pairs add {pairs}, and {left} is left. "
         f"{found}"

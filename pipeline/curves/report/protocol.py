@@ -22,7 +22,7 @@ from ...studies.base.statement import (
 )
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.comparisons import TOO_FEW_IMAGES
-from ..analysis.metric_grid import GridMethod, MetricGrid
+from ..analysis.metric_grid import MetricGrid
 from ..analysis.scored_rows import GroupLabels
 from .assumptions import list_results, state_table
 from .further_settings import list_further_settings
@@ -122,9 +122,10 @@ def _describe_explanations(
 def _describe_readings(aggregate: CurvesAggregate, grid: MetricGrid) -> Iterator[str]:
     """Say how the metrics have read the results of the methods."""
     if any(column.stored_metric.smooths_heatmaps for column in grid.columns):
-        if not all(map(_ranks_players, grid.methods)):
+        has_heatmap = [has_pooled_heatmap(method.component) for method in grid.methods]
+        if any(has_heatmap):
             yield "Coarse heatmaps were enlarged bilinearly."
-        if any(map(_ranks_players, grid.methods)):
+        if not all(has_heatmap):
             yield "For a method without a heatmap, each pixel had the score or rank of its patch."
     yield from _describe_player_maps(aggregate, grid)
     if any(MethodTraits(method.component).has_separate_orders for method in grid.methods):
@@ -153,7 +154,7 @@ def _describe_player_maps(aggregate: CurvesAggregate, grid: MetricGrid) -> Itera
             has_map = settings and settings.description.metric.heatmap_rules
             if settings and has_map and not settings.stored.may_be_outdated(fingerprint):
                 if column.stored_metric.reads_peak:
-                    points_at_middle |= _ranks_players(method)
+                    points_at_middle |= not has_pooled_heatmap(method.component)
                 else:
                     titles[aggregate.styles.format_title(grid.shorten_title(method))] = None
     if titles:
@@ -200,19 +201,11 @@ def _describe_tests(aggregate: CurvesAggregate, table: MetricTable) -> Iterator[
     for searches, own in optimised.items():
         yield f"{searches} had optimised {join_words(own)}, so we name no best method there."
     if grid.controls:
-        controls = join_words(sorted(set(map(_describe_control, grid.controls))))
-        yield f"The controls, which do not use the model, were {controls}."
+        controls = {MethodTraits(x.component).description or x.title for x in grid.controls}
+        yield f"The controls, which do not use the model, were {join_words(sorted(controls))}."
     if grid.controls and any(x.beats_controls is not None for y in grid.methods for x in y.cells):
         yield (
             "A method beats them if paired tests show it to be better than each, at the "
             f"{100 - 100 * aggregate.confidence:g}% level after Holm's correction for the number "
             "of methods."
         )
-
-
-def _describe_control(method: GridMethod) -> str:
-    return MethodTraits(method.component).description or method.title
-
-
-def _ranks_players(method: GridMethod) -> bool:
-    return not has_pooled_heatmap(method.component)

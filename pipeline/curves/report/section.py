@@ -4,6 +4,7 @@ The section has the table of methods by metrics, the curves, the interactions, a
 """
 
 import math
+from collections import defaultdict
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 from itertools import compress
@@ -15,12 +16,13 @@ import pyarrow as pa
 from markupsafe import Markup
 
 from ...analysis.report import Section
-from ...analysis.report.content import describe_estimates
+from ...analysis.report.content import ScoreColumn, describe_estimates
 from ...analysis.report.document import Document
 from ...analysis.report.gallery import Gallery
 from ...analysis.report.glossary import explain_headings
 from ...analysis.report.grid import Grid
 from ...analysis.report.templates import render_grid, render_template
+from ...analysis.statistics import IMAGE_COLUMNS
 from ...attribution.methods.base import MethodTraits
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.summaries import GroupSummary
@@ -28,7 +30,6 @@ from .assumptions import InputPicture, draw_input
 from .best_method import find_best_methods
 from .details import build_details, describe_added_passes
 from .differences import list_named_images
-from .gallery_scores import collect_scores, describe_columns
 from .gallery_tiles import OrderGallery, build_tiles
 from .interactions import build_interaction_views, list_example_images, name_findings
 from .mean_curves import MetricCharts, build_metric_charts
@@ -48,6 +49,8 @@ from .trade_offs import build_cost_grids, build_parameter_grids
 
 MAX_PICTURED_GRIDS = 4
 """A large sweep shows images by methods and plots only for its first cells."""
+ImageScores = dict[tuple[str, ...], list[tuple[str, str, float]]]
+"""The `scores` of each gallery entry, by its dataset, shard and key."""
 
 
 def build_section(
@@ -248,3 +251,43 @@ def _format_accuracies(groups: Sequence[GroupSummary]) -> list[str]:
             suffix = f" for {group.name.model} on {group.summary['dataset']}" * needs_suffix
             accuracy_by_suffix.setdefault(suffix, group.summary["accuracy"])
     return [f"{100 * accuracy:.1f}%{suffix}" for suffix, accuracy in accuracy_by_suffix.items()]
+
+
+def describe_columns(aggregate: CurvesAggregate, columns: TableColumns) -> list[ScoreColumn]:
+    """Describe the columns of all main tables. Pooled seeds stand by their first seed."""
+    return [
+        ScoreColumn(
+            name=column.add_setup(column.title),
+            title=column.title,
+            cell=column.setup,
+            objective=column.content.objective or "",
+            sign=int(column.content.sign),
+            is_estimate=column.content.is_estimate,
+            methods=[
+                aggregate.names[cell.summary["fingerprint"]].title
+                for _, _, cell in sorted(column.rows, key=lambda row: row[1].is_control)
+            ],
+        )
+        for column in columns
+    ]
+
+
+def collect_scores(
+    aggregate: CurvesAggregate, columns: TableColumns, images: Sequence[tuple[str, ...]]
+) -> ImageScores:
+    """Return the value of each method in each column for some images."""
+    stored_rows, value_N = aggregate.stored_rows, aggregate.scores.compared_value_N
+    numbers = stored_rows.image_N[stored_rows.first_rows]
+    wanted = set(images)
+    names = zip(stored_rows.get_image_names(numbers), numbers.tolist(), strict=True)
+    is_wanted_N = np.isin(stored_rows.image_N, [number for x, number in names if x in wanted])
+    row_n = np.flatnonzero(is_wanted_N & stored_rows.ok_N & np.isfinite(value_N))
+    rows = stored_rows.rows.select([*IMAGE_COLUMNS, "fingerprint", "objective"]).take(row_n)
+    scores: ImageScores = defaultdict(list)
+    for row, value in zip(rows.to_pylist(), value_N[row_n].tolist(), strict=True):
+        if (row["fingerprint"], row["objective"]) not in aggregate.repeated_groups:
+            column = columns.find_group(row["fingerprint"], row["objective"])
+            title = aggregate.names[row["fingerprint"]].title
+            score = (title, column.add_setup(column.title), float(f"{value:.6g}"))
+            scores[tuple(row[name] for name in IMAGE_COLUMNS)].append(score)
+    return scores

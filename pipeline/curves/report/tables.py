@@ -108,7 +108,8 @@ def build_confidence_table(
         cells = [_format_highest(summary, budget) for budget in AREA_BUDGETS_PERCENT]
         rows.append([summary["title"], *cells, format_image_count(summary)])
         if any(f"published_{column}" in summary for column in HIGHEST_COLUMNS):
-            cells = [_format_published(summary, column) for column in HIGHEST_COLUMNS]
+            published = (summary.get(f"published_{x}", math.nan) for x in HIGHEST_COLUMNS)
+            cells = [format_number(value, ".4f") for value in published]
             rows.append([f"{summary['title']}, published", *cells, "-"])
     headings = ["method", *(f"within {budget} %" for budget in AREA_BUDGETS_PERCENT), "images"]
     title = "highest confidence within a fraction of the area"
@@ -124,8 +125,11 @@ def build_changes_table(aggregate: CurvesAggregate, summaries: Sequence[Summary]
     """
     if not any(settings.stored.answer for settings in aggregate.settings.values()):
         return None
+    by_fingerprint: dict[str, dict[str, Summary]] = {}
+    for summary in summaries:
+        by_fingerprint.setdefault(summary["fingerprint"], {})[summary["objective"]] = summary
     rows = []
-    for by_objective in _pair_objectives(summaries):
+    for by_objective in by_fingerprint.values():
         insertion = by_objective.get("insertion", {})
         deletion = by_objective.get("deletion", {})
         rows.append(
@@ -194,14 +198,6 @@ def format_published_sources(summaries: Sequence[Summary]) -> str:
     )
 
 
-def _pair_objectives(summaries: Sequence[Summary]) -> list[dict[str, Summary]]:
-    """Return for each fingerprint its summaries by objective."""
-    by_fingerprint: dict[str, dict[str, Summary]] = {}
-    for summary in summaries:
-        by_fingerprint.setdefault(summary["fingerprint"], {})[summary["objective"]] = summary
-    return list(by_fingerprint.values())
-
-
 def _format_comparison(comparison: Row, labels: Sequence[str]) -> list[str]:
     """Return the table cells for one row of comparisons.parquet, including its group's labels."""
     return [
@@ -221,8 +217,3 @@ def _format_highest(summary: Summary, budget: int) -> str:
     text = format_summary_mean(summary, f"highest_{budget}")
     n_missed = summary[f"missed_{budget}"]
     return f"{text} ({n_missed} missed)" if n_missed else text
-
-
-def _format_published(summary: Summary, column: str) -> str:
-    """Format the published value of a column with four decimals as papers do, or as a dash."""
-    return format_number(summary.get(f"published_{column}", math.nan), ".4f")

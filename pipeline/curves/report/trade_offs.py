@@ -11,7 +11,8 @@ from ...analysis.report.method_styles import MARKERS
 from ...runtime.sweep.cell_names import name_cells
 from ..analysis.aggregate import CurvesAggregate, TableAggregate
 from ..analysis.cell_rankings import CellRanking
-from ..analysis.cells import Cell, MetricRankings
+from ..analysis.cells import Cell
+from ..analysis.columns import GridColumn
 from ..analysis.magnitudes import MAGNITUDES_MARK, mark_magnitudes
 from .cells import name_metric
 from .details import list_orders
@@ -58,10 +59,10 @@ def build_parameter_grids(
             for ranking in metric.rankings:
                 scored = {x: cell for x, cell in cells.items() if cell.name in ranking.results}
                 if series := list(_iter_lines(aggregate, ranking, scored, styles, only)):
-                    title = _name_plot(
-                        aggregate, metric, ranking, next(iter(scored.values())), series
-                    )
-                    plot = Plot(title, series, option.split(".")[-1])
+                    column = ranking.columns[next(iter(scored.values())).name]
+                    title = f"{ranking.objective} " * metric.has_curve
+                    title += name_metric(aggregate, metric).strip('"')
+                    plot = _build_plot(title, column, series, option.split(".")[-1])
                     plots.setdefault((option, context), []).append(plot)
     stems = slugify_distinctly(f"sweep {option} {context}" for option, context in plots)
     return {
@@ -131,20 +132,6 @@ def _iter_lines(
         yield Series(name, list(results), *values, kind=kind, style=style, mark=mark)
 
 
-def _name_plot(
-    aggregate: CurvesAggregate,
-    metric: MetricRankings,
-    ranking: CellRanking,
-    cell: Cell,
-    series: Sequence[Series],
-) -> str:
-    """Return the heading of the main table's column."""
-    column = ranking.columns[cell.name]
-    title = f"{ranking.objective} " * metric.has_curve + name_metric(aggregate, metric).strip('"')
-    marks = max(x.mark for x in series) + ARROWS[column.sign] + mark_magnitudes(column.summaries)
-    return title + marks
-
-
 def build_cost_grids(
     tables: Mapping[str, MetricTable], only: Collection[str] = ()
 ) -> dict[str, Grid]:
@@ -184,19 +171,21 @@ def _iter_cost_plots(
     for index, column in enumerate(table.grid.columns):
         series = []
         for row, cost in zip(table.grid.listed_methods, costs, strict=True):
-            cell, method, name = (
-                row.cells[index],
-                row.title.partition(", ")[0],
-                table.name_method(row),
-            )
+            cell, name = row.cells[index], table.name_method(row)
+            method = row.title.partition(", ")[0]
             if math.isfinite(cell.mean + cost) and (not only or method in only):
                 point = [cost], [cell.mean], [cell.low], [cell.high]
                 style = styles.choose(method, name) | {"linestyle": ""}
                 mark = OPTIMISED_MARK * cell.is_optimised
                 series.append(Series(name, *point, kind="points", style=style, mark=mark))
         if series:
-            title = table.titles[index] + max(x.mark for x in series) + ARROWS[column.sign]
-            yield Plot(title + mark_magnitudes(column.summaries), series, x_label)
+            yield _build_plot(table.titles[index], column, series, x_label)
+
+
+def _build_plot(title: str, column: GridColumn, series: Sequence[Series], x_label: str) -> Plot:
+    """Give a plot the heading of its column in the main table, with the same marks."""
+    marks = max(x.mark for x in series) + ARROWS[column.sign] + mark_magnitudes(column.summaries)
+    return Plot(title + marks, series, x_label)
 
 
 def _arrange(

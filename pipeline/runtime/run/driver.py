@@ -91,8 +91,8 @@ class Driver:
         suspects = CrashBisection(self.limits.tries)
         self.schedule = Schedule(suspects, self.limits.image_deadline_s)
         self.crash_history = CrashHistory(self.run, suspects, worklist)
-        for span in worklist.list_spans(self.crash_history.extract_suspects()):
-            self.schedule.add_span(span)
+        suspected = self.crash_history.extract_suspects()
+        self.schedule.add_images(image for image in worklist.images if image not in suspected)
         self._n_abandoned_slots = 0  # Slots that stay empty, because their actors cannot start.
         self._n_consecutive_startup_deaths = 0
         self._has_had_ready_actor = any(member.is_ready for member in pool.members.values())
@@ -227,7 +227,9 @@ class Driver:
             self._begin_grace()
         if self._grace_deadline is None:
             self._fill_actor_slots(now)
-            self._check_placement_timeout(now)
+            waited_s = now - self._started_at
+            if not self._has_had_ready_actor and waited_s > self.limits.placement_timeout_s:
+                raise build_placement_error(self.pool.layout, waited_s)
         if self.pool.can_replace_hung_workers:
             self._kill_overdue_actors(now)
         for member in list(self.pool.members.values()):
@@ -246,7 +248,9 @@ class Driver:
         self._grace_deadline = time.monotonic() + self.limits.grace_s
         self.schedule.stopping = True
         for member in self.pool.members.values():
-            self._drain_actor(member)
+            if member.is_ready and not self.schedule.states[member.name].leaving:
+                self.schedule.states[member.name].leaving = True
+                self.pool.call_actor(member, "drain")  # It gives back the images in its queue.
 
     def _fill_actor_slots(self, now: float) -> None:
         """Start actors until all slots are taken, or until more actors would have no work."""
@@ -258,12 +262,6 @@ class Driver:
             not member.is_ready and now - member.started_at < EXPECTED_STARTUP_S
             for member in self.pool.members.values()
         )
-
-    def _check_placement_timeout(self, now: float) -> None:
-        """Raise `UsageError` if no actor has become ready within `cluster.placement_timeout_s`."""
-        waited_s = now - self._started_at
-        if not self._has_had_ready_actor and waited_s > self.limits.placement_timeout_s:
-            raise build_placement_error(self.pool.layout, waited_s)
 
     def _kill_overdue_actors(self, now: float) -> None:
         """Kill the actors that have an image past its deadline."""
@@ -288,27 +286,15 @@ class Driver:
         reason = f"An image took longer than cluster.image_deadline_s={deadline_s:g}."
         self._handle_death(member, reason, likely_culprits=culprits)
 
-    def _drain_actor(self, member: PoolActor) -> None:
-        """Ask a ready actor to finish its images in flight and give back the others.
-
-        Nothing happens if the actor is still starting or is already leaving.
-        """
-        if not member.is_ready or self.schedule.states[member.name].leaving:
-            return
-        self.schedule.states[member.name].leaving = True
-        self.pool.call_actor(member, "drain")
-
     def _send_images(self, member: PoolActor) -> None:
         """Top up an actor's queue and request its next report, if it then has unfinished images.
 
         An actor without unfinished images gets no request.
         """
-        spans = (
-            [] if member.is_spare else self.schedule.assign_images(member.name, self._clock.read())
-        )
-        leases = list(self.worklist.build_leases(spans))
-        state = self.schedule.states[member.name]
-        if state.held:
+        now = self._clock.read()
+        images = [] if member.is_spare else self.schedule.assign_images(member.name, now)
+        leases = list(self.worklist.build_leases(images))
+        if self.schedule.states[member.name].held:
             low_watermark, timeout_s = self.schedule.plan_next_report(member.name)
             member.pending_call = self.pool.call_actor(
                 member, "exchange", leases, low_watermark, timeout_s

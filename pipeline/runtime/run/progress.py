@@ -251,14 +251,6 @@ def _format_count(status: Status, unit: str) -> str:
     return f"{status.done}/{status.images}{'' if status.total_is_known else ' or more'} {unit}"
 
 
-def _format_passes(status: Status, *, is_estimated: bool) -> str:
-    """Return the passes so far, with their share of the run unless its estimate is exceeded."""
-    text = f"forward passes: {status.counters.forwards:,}"
-    if is_estimated and status.counters.forwards < status.forwards:
-        text += f" (about {100 * status.counters.forwards // status.forwards} % of all)"
-    return text
-
-
 def _list_remarks(status: Status, estimator: RateEstimator, unit: str) -> list[str]:
     """Return phrases on the remaining time, the finished runs of a sweep, and anything unusual.
 
@@ -274,7 +266,10 @@ def _list_remarks(status: Status, estimator: RateEstimator, unit: str) -> list[s
         elif not status.counters.forwards and not status.done:
             remarks.append("starting")
         elif not status.done or unit != "images":
-            remarks.append(_format_passes(status, is_estimated=unit == "images"))
+            spent = status.counters.forwards
+            remarks.append(f"forward passes: {spent:,}")
+            if unit == "images" and spent < status.forwards:
+                remarks[-1] += f" (about {100 * spent // status.forwards} % of all)"
     if status.cells:
         n_done = sum(cell.done >= cell.rows for cell in status.cells)
         remarks.append(f"{n_done}/{len(status.cells) + status.pending_cells} cells")

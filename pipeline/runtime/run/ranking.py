@@ -49,8 +49,10 @@ def settle_ranking(
             message = f"Candidates are ranked in {precision}, as in the stored rows."
             return Choice(precision, message)
 
-    if requested == "auto" and not _is_run_worth_a_fast_copy(work):
-        return Choice("fp32", "")
+    if requested == "auto":  # All slices together must repay converting the model.
+        n_forwards = work.data.count_selected() * work.estimate_forwards(work.expected_rows, ())
+        if not is_worth_a_copy(work.model, n_forwards):
+            return Choice("fp32", "")
     if requested == "auto" and "fp32" in stored:
         return Choice(
             "fp32",
@@ -85,9 +87,3 @@ def _read_stored_precisions(run: RunDir, options: ModelOptions, work: Work) -> s
 def _drops_tokens(masking: Settings | None) -> bool:
     """Return whether the masking is `token_drop`, which needs a copy of its own."""
     return str((masking or {}).get("_target_")).endswith(".TokenDrop")
-
-
-def _is_run_worth_a_fast_copy(work: Work) -> bool:
-    """Return whether all slices of a run compute enough to repay converting its model."""
-    n_forwards = work.data.count_selected() * work.estimate_forwards(work.expected_rows, ())
-    return is_worth_a_copy(work.model, n_forwards)

@@ -14,7 +14,7 @@ no actor is idle while another has a queue (guided self-scheduling; Polychronopo
 
 import math
 from collections import Counter, deque
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -35,24 +35,6 @@ MIN_SPEED_INTERVAL_S = 1.0
 """The shortest interval over which an actor's speed is measured."""
 SPEED_DECAY_S = 60.0
 """The time constant with which old measurements lose their weight in an actor's speed."""
-
-
-class Span(NamedTuple):
-    """Consecutive images of one shard.
-
-    Attributes:
-        shard: The number of the shard in the worklist.
-        start: The position of the first image in the shard's index.
-        stop: The position after the last image.
-    """
-
-    shard: int
-    start: int
-    stop: int
-
-    def list_images(self) -> list[Image]:
-        """Return the images of this span in order."""
-        return [(self.shard, position) for position in range(self.start, self.stop)]
 
 
 class Lease(NamedTuple):
@@ -220,9 +202,7 @@ class Schedule:
     Attributes:
         deadline_s: The time after which an image counts as hung.
         states: The state of each ready actor, by name.
-        waiting: The number of unassigned images, without the suspects.
         done: The number of images that are done or given up.
-        expects_more_images: Whether an unknown number of images will still be added.
         starting_actors: The number of actors that will be ready soon.
         stopping: Whether the run is stopping, so that no more images are assigned.
     """
@@ -230,16 +210,19 @@ class Schedule:
     suspects: CrashBisection
     deadline_s: float
     states: dict[str, ActorState] = field(default_factory=dict)
-    waiting: int = 0
     done: int = 0
-    expects_more_images: bool = False
     starting_actors: int = 0
     stopping: bool = False
-    _waiting_spans: deque[Span] = field(default_factory=deque)
+    _queue: deque[Image] = field(default_factory=deque)
     # Running totals over `states`, which keep the cost of a report independent of the actor count.
     _total_held: int = 0
     _total_speed: float = 0.0
     _n_measured_actors: int = 0
+
+    @property
+    def waiting(self) -> int:
+        """The number of unassigned images, without the suspects."""
+        return len(self._queue)
 
     @property
     def is_finished(self) -> bool:
@@ -251,10 +234,9 @@ class Schedule:
         n_busy = sum(1 for state in self.states.values() if state.held)
         return n_busy + self.waiting + len(self.suspects.groups)
 
-    def add_span(self, span: Span) -> None:
+    def add_images(self, images: Iterable[Image]) -> None:
         """Add images to the end of the queue."""
-        self._waiting_spans.append(span)
-        self.waiting += span.stop - span.start
+        self._queue.extend(images)
 
     def add_actor(self, actor: str, window: int, now: float) -> None:
         """Register a ready actor that can have `window` images in flight."""
@@ -269,7 +251,7 @@ class Schedule:
         self._total_held -= len(returned)
         self._requeue(returned)
 
-    def assign_images(self, actor: str, now: float) -> list[Span]:
+    def assign_images(self, actor: str, now: float) -> list[Image]:
         """Top up an actor's queue. An idle actor gets a group of suspects first, and nothing else.
 
         The result holds the newly assigned images.
@@ -281,13 +263,13 @@ class Schedule:
             return []
         state.holds_suspects = bool(self.suspects.groups) and not state.held
         if state.holds_suspects:
-            spans = merge_into_spans(self.suspects.groups.popleft())
+            images = list(self.suspects.groups.popleft())
         else:
-            spans = self._take_waiting(self._compute_target_level(state) - len(state.held))
-        images = [image for span in spans for image in span.list_images()]
+            n_wanted = self._compute_target_level(state) - len(state.held)
+            images = [self._queue.popleft() for _ in range(min(self.waiting, n_wanted))]
         self._total_held += len(images)
         state.held.update(dict.fromkeys(images))
-        return spans
+        return images
 
     def plan_next_report(self, actor: str) -> tuple[int, float]:
         """Decide when an actor should report next, so that it never runs out of images.
@@ -383,8 +365,6 @@ class Schedule:
     def _compute_target_level(self, state: ActorState) -> int:
         """Return how many images an actor should hold now, in flight and in its queue together."""
         level = state.window + math.ceil(state.speed * PREFETCH_S)
-        if self.expects_more_images:
-            return level
         # Actors without a measured speed are assumed to be as fast as the average.
         n_measured = self._n_measured_actors
         n_unmeasured = len(self.states) - n_measured + self.starting_actors
@@ -394,32 +374,6 @@ class Schedule:
         n_in_flight = min(state.window, int((self.waiting + self._total_held) * fraction))
         return max(level, n_in_flight if n_in_flight >= MIN_LARGE_WINDOW else 1)
 
-    def _take_waiting(self, max_images: int) -> list[Span]:
-        """Remove and return up to `max_images` images from the front of the queue."""
-        spans: list[Span] = []
-        n_missing = min(self.waiting, max_images)
-        while n_missing > 0:
-            span = self._waiting_spans.popleft()
-            stop = min(span.stop, span.start + n_missing)
-            if stop < span.stop:
-                self._waiting_spans.appendleft(span._replace(start=stop))
-            spans.append(span._replace(stop=stop))
-            n_missing -= stop - span.start
-            self.waiting -= stop - span.start
-        return spans
-
     def _requeue(self, images: Sequence[Image]) -> None:
         """Put images at the front of the queue, so that early images also finish early."""
-        self._waiting_spans.extendleft(reversed(merge_into_spans(images)))
-        self.waiting += len(images)
-
-
-def merge_into_spans(images: Sequence[Image]) -> list[Span]:
-    """Join consecutive images into spans, keeping their order."""
-    spans: list[Span] = []
-    for shard, position in images:
-        if spans and (spans[-1].shard, spans[-1].stop) == (shard, position):
-            spans[-1] = spans[-1]._replace(stop=position + 1)
-        else:
-            spans.append(Span(shard, position, position + 1))
-    return spans
+        self._queue.extendleft(reversed(images))

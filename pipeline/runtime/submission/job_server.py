@@ -44,8 +44,13 @@ class JobServer:
 
     @property
     def is_local(self) -> bool:
-        """Whether the address is on this machine's loopback interface."""
-        return _is_loopback(urlsplit(self.address).hostname or "")
+        """Whether every address that the host's name resolves to is a loopback address."""
+        try:
+            found = socket.getaddrinfo(urlsplit(self.address).hostname or "", None)
+        except OSError:
+            return False
+        addresses = (str(info[4][0]).partition("%")[0] for info in found)  # IPv6 may name a zone.
+        return all(ipaddress.ip_address(address).is_loopback for address in addresses)
 
     def build_url(self, path: str) -> str:
         """Join the server's address and a path."""
@@ -129,16 +134,6 @@ class _BearerToken(AuthBase):
         if self.token is not None:
             r.headers["Authorization"] = f"Bearer {self.token}"
         return r
-
-
-def _is_loopback(host: str) -> bool:
-    """Return whether every address that a host name resolves to is a loopback address."""
-    try:
-        addresses = {str(info[4][0]) for info in socket.getaddrinfo(host, None)}
-    except OSError:
-        return False
-    # An IPv6 address may end in "%<zone>".
-    return all(ipaddress.ip_address(address.partition("%")[0]).is_loopback for address in addresses)
 
 
 def _extract_message(text: str) -> str:

@@ -7,8 +7,13 @@ command starts a new study, whose seeds repeat the earlier trials from their sto
 """
 
 import json
+import logging
+import os
+import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
@@ -20,10 +25,9 @@ from ...core.components import compute_fingerprint
 from ...core.components.limits import at_least, between, check_limits, setting
 from ...core.components.run_settings import select_row_settings
 from ...core.storage import RunDir, Storage
-from ...errors import UsageError
+from ...errors import RunError, UsageError
 from ...studies.base import Study
 from .definition import MAX_CELLS, Axis, format_options
-from .journal import repair_journal, translate_journal_errors
 
 if TYPE_CHECKING:
     import optuna
@@ -31,6 +35,7 @@ if TYPE_CHECKING:
 JOURNAL_FILE = "optuna.journal"
 EvaluateCell = Callable[[Mapping[str, str]], float | None]
 """Runs the cell with these options and returns its value, or None if the cell has failed."""
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -221,3 +226,49 @@ def _suggest_value(trial: optuna.Trial, axis: Axis) -> str:
     if axis.whole:
         return str(trial.suggest_int(axis.option, int(axis.low), int(axis.high), log=axis.log))
     return str(trial.suggest_float(axis.option, axis.low, axis.high, log=axis.log))
+
+
+def repair_journal(path: Path) -> None:
+    """Remove a lock that a killed process has left, and cut the journal at its first damaged line.
+
+    Each line builds on all earlier lines, so only the lines before the damage can be trusted. The
+    trials behind it are run again, which costs little because their rows are stored. If more than
+    the last line is removed, a copy of the whole journal is kept.
+
+    The caller must hold the lock of the run directory, so that no other process uses the journal.
+    """
+    Path(f"{path}.lock").unlink(missing_ok=True)
+    if not path.exists():
+        return
+    lines = path.read_bytes().splitlines(keepends=True)
+    intact_lines = list(takewhile(_is_intact, lines))
+    if len(intact_lines) < len(lines) - 1:
+        logger.error(
+            "Line %d of %s is damaged, so the search continues from the line before it. The whole "
+            "journal is kept as %s.",
+            len(intact_lines) + 1,
+            path,
+            shutil.copyfile(path, f"{path}.damaged"),
+        )
+    if len(intact_lines) < len(lines):
+        os.truncate(path, sum(map(len, intact_lines)))
+
+
+@contextmanager
+def translate_journal_errors(path: Path) -> Iterator[None]:
+    """Convert an `OSError` of the block into a `RunError` that names the journal."""
+    try:
+        yield
+    except OSError as error:
+        raise RunError(
+            f"{path}: Optuna's journal cannot be updated ({error.strerror or error}). Fix the "
+            "cause and run the same command again to continue the search."
+        ) from None
+
+
+def _is_intact(line: bytes) -> bool:
+    """Return whether a line is a complete JSON object with its line break."""
+    try:
+        return line.endswith(b"\n") and isinstance(json.loads(line), dict)
+    except ValueError:
+        return False

@@ -11,7 +11,7 @@ Results are written to disk before they are logged, and a tracking error never f
 """
 
 from .evaluation_run import EvaluationTracker, track_evaluation
-from .metadata import name_weights_file, sanitize_artifact_name
+from .metadata import name_weights_file
 from .options import TrackingOptions
 from .summaries import (
     has_logged_aggregation,
@@ -34,6 +34,5 @@ __all__ = [
     "log_sweep_cell",
     "name_weights_file",
     "preserve_wandb_session",
-    "sanitize_artifact_name",
     "track_evaluation",
 ]

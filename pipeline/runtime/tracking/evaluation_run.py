@@ -152,8 +152,8 @@ class EvaluationTracker:
         storage = Storage(out)
         base_id = metadata.compute_evaluation_id(self._settings)
         directory_name = metadata.get_directory_name(out)
-        self._artifact_name = metadata.sanitize_artifact_name(
-            f"rows-{directory_name}-{base_id[:8]}"
+        self._artifact_name = metadata.sanitize_name(
+            "artifact", f"rows-{directory_name}-{base_id[:8]}"
         )
         resumable_ids = (
             record.id

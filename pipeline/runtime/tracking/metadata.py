@@ -57,11 +57,6 @@ def sanitize_name(kind: str, name: str) -> str:
     return re.sub(rejected_pattern, "_", name)[: max_length - len(suffix)] + suffix
 
 
-def sanitize_artifact_name(name: str) -> str:
-    """Make a name acceptable to W&B as the name of an artifact."""
-    return sanitize_name("artifact", name)
-
-
 def compute_evaluation_id(settings: Mapping[str, Any]) -> str:
     """Hash the run directory and the logged settings, by which an evaluation finds its run."""
     location = resolve_location(settings["out"])

@@ -64,8 +64,6 @@ class ProgressWatcher(threading.Thread):
         """Return the content of `progress.json`, or no bytes if it cannot be read."""
         try:
             content: Any = self._storage.fs.cat_file(self._storage.path("progress.json"))
-        except (
-            Exception
-        ):  # The file may not exist yet, or the store is down. The next poll retries.
+        except Exception:  # The next poll retries a missing file or a store that is down.
             return b""
         return content

@@ -51,7 +51,9 @@ def log_aggregation(settings: Mapping[str, Any], summaries: Sequence[StudySummar
             "evaluation_runs": [record.id for record in evaluations],
         }
         directory_name = metadata.get_directory_name(options.out)
-        artifact_name = metadata.sanitize_artifact_name(f"report-{directory_name}-{content_id[:8]}")
+        artifact_name = metadata.sanitize_name(
+            "artifact", f"report-{directory_name}-{content_id[:8]}"
+        )
         record = _choose_aggregation_run(options.mode, evaluations, content_id, artifact_name)
         with _open_run(
             options, replace(record, content=content_id), config, "aggregate"

@@ -27,32 +27,21 @@ def check_tracker_available(settings: Mapping[str, Any]) -> None:
     """
     options = TrackingOptions.from_settings(settings)
     if options.mode == "online":
-        _check_wandb_login()
-    elif options.mode == "tensorboard":
-        _check_tensorboard(options.out)
+        from . import login
 
-
-def _check_wandb_login() -> None:
-    """Raise `UsageError` unless W&B has credentials."""
-    from . import login
-
-    try:
-        login.require_login("use tracking=offline and upload later with `pixel-quorum sync`")
-    except UsageError as error:
-        raise UsageError(f"tracking=online: {error}") from None
-
-
-def _check_tensorboard(out: str) -> None:
-    """Raise `UsageError` unless TensorBoard is installed and the run directory is local."""
-    if find_spec("tensorboard") is None:
+        try:
+            login.require_login("use tracking=offline and upload later with `pixel-quorum sync`")
+        except UsageError as error:
+            raise UsageError(f"tracking=online: {error}") from None
+    if options.mode == "tensorboard" and find_spec("tensorboard") is None:
         raise UsageError(
             "tracking=tensorboard: TensorBoard is not installed. Run "
             "`pip install 'pixel-quorum[tensorboard]'`, or use tracking=disabled."
         )
-    if not Storage(out).is_local:
+    if options.mode == "tensorboard" and not Storage(options.out).is_local:
         raise UsageError(
-            f"tracking=tensorboard: TensorBoard cannot write to the remote directory out={out}. "
-            "Set out to a local directory, or use tracking=offline."
+            "tracking=tensorboard: TensorBoard cannot write to the remote directory "
+            f"out={options.out}. Set out to a local directory, or use tracking=offline."
         )
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from pixel_quorum.analysis.report.commands import list_commands
+from pixel_quorum.analysis.report.provenance import list_commands
 from pixel_quorum.api import compare_methods
 from pixel_quorum.jobs import aggregate
 from pixel_quorum.runtime.config.job_schemas import AggregateConfig

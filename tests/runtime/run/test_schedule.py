@@ -5,14 +5,14 @@ from math import log2
 import numpy as np
 import pytest
 
-from pixel_quorum.runtime.run.schedule import CrashBisection, Schedule, Span
+from pixel_quorum.runtime.run.schedule import CrashBisection, Schedule
 from tests.support.simulation import SHARD_SIZE, SimulatedCluster, draw_costs
 
 
 def make_schedule(images: int, *windows: int, starting: int = 0, tries: int = 3) -> Schedule:
     """Build a schedule with one actor for each window. The actors are named a, b and so on."""
     schedule = Schedule(CrashBisection(tries), deadline_s=60)
-    schedule.add_span(Span(0, 0, images))
+    schedule.add_images((0, position) for position in range(images))
     schedule.starting_actors = starting
     for name, window in zip("abcdefgh", windows, strict=False):
         schedule.add_actor(name, window, 0.0)
@@ -20,11 +20,7 @@ def make_schedule(images: int, *windows: int, starting: int = 0, tries: int = 3)
 
 
 def assign(schedule: Schedule, actor: str, now: float = 0.0) -> list[int]:
-    return [
-        position
-        for span in schedule.assign_images(actor, now)
-        for _, position in span.list_images()
-    ]
+    return [position for _, position in schedule.assign_images(actor, now)]
 
 
 def test_large_windows_stay_full_until_the_end():
@@ -126,7 +122,7 @@ def test_only_actors_with_images_become_overdue():
     assert schedule.find_overdue_actors({}, 61.0) == ["a"]
     # The actor has reported a slow image.
     assert schedule.find_overdue_actors({"a": 30.0}, 31.0) == ["a"]
-    schedule.add_span(Span(1, 0, 1))
+    schedule.add_images([(1, 0)])
     assign(schedule, "b", 1000.0)
     assert "b" not in schedule.find_overdue_actors({}, 1001.0)
 
@@ -143,7 +139,7 @@ def test_no_images_are_assigned_after_stop():
 def test_each_image_finishes_once_under_random_events(seed):
     rng = np.random.default_rng(seed)
     schedule, ended, n = make_schedule(0), [], 0
-    schedule.add_span(Span(0, 0, 300))
+    schedule.add_images((0, position) for position in range(300))
     for now in range(20000):
         names = sorted(schedule.states)
         event = rng.choice(["up", "give", "heard", "down", "leave"], p=[0.05, 0.4, 0.5, 0.04, 0.01])
@@ -232,7 +228,7 @@ def test_hundred_unreliable_actors_stay_busy_and_compute_each_image_once():
 def test_burst_of_finished_images_does_not_inflate_speed():
     """Five images share batches for 15 s, and the first is reported one second earlier."""
     schedule = Schedule(CrashBisection(3), deadline_s=600)
-    schedule.add_span(Span(0, 0, 1000))
+    schedule.add_images((0, position) for position in range(1000))
     schedule.add_actor("a", 7, 0)
     schedule.assign_images("a", 0)
     held = list(schedule.states["a"].held)

@@ -61,7 +61,7 @@ def build_backend(head, monkeypatch):
 RAY_CLIENT_SCRIPT = """
 import sys, time
 from pixel_quorum.runtime.run.workers import cluster
-from pixel_quorum.runtime.run.workers import health as monitoring
+from pixel_quorum.runtime.run.workers import actors as monitoring
 monitoring.HEALTH_CHECK_INTERVAL_S, monitoring.CLUSTER_TIMEOUT_S = 0.2, 15.0
 with cluster.connect_to_ray({"address": sys.argv[1]}):
     health = monitoring.HealthMonitor()

@@ -207,7 +207,7 @@ def test_stored_failures_count_towards_max_failed(tmp_path, shard):
 def test_partly_stored_image_needs_only_its_missing_rows(tmp_path, shard):
     run = RunDir(str(tmp_path / "run"), CURVES)
     worklist = worklists.scan_worklist(run, build_fake_work(shard, "one", "two"))
-    (lease, *_) = worklist.build_leases(worklist.list_spans())
+    (lease, *_) = worklist.build_leases(worklist.images)
     assert not worklist.mark_durable_rows(lease.image, {("s.tar", "a", "one", "insertion")})
     assert worklist.get_missing_rows(lease.image) == [("two", "insertion")]
     assert worklist.mark_durable_rows(lease.image, {("s.tar", "a", "two", "insertion")})
@@ -246,7 +246,7 @@ def test_cells_reuse_an_order_under_different_curve_maskings(tmp_path):
             deadline_s=60,
             engine_thread=EngineThread(pytest.fail),
         )
-        image_pipeline.add_leases(worklist.build_leases(worklist.list_spans()))
+        image_pipeline.add_leases(worklist.build_leases(worklist.images))
         done: list = []
         while len(done) < 2:
             done += image_pipeline.wait_for_report(low_watermark=10**6, timeout_s=0.2).done

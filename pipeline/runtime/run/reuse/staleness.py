@@ -283,9 +283,8 @@ class SampleComparison:
         if sample is None:
             return "image" if row.content else None
         names = None if self._is_own(row) else ORDER_INPUTS
-        if have_different_inputs(row.content, sample.content, [IMAGE_INPUT]):
-            return "image"
-        if not _has_label(row, sample):
+        is_other_image = have_different_inputs(row.content, sample.content, [IMAGE_INPUT])
+        if is_other_image or not _has_label(row, sample):
             return "image"
         if have_different_inputs(row.content, sample.content, [HEATMAP_INPUT_PREFIX]):
             return "heatmaps"

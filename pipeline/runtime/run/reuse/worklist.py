@@ -22,7 +22,7 @@ from ....core.system.name_hashes import draw_sort_key, hash_name
 from ....data.members import TableCell
 from ....data.shard_index import ShardIndex
 from ..request import Request
-from ..schedule import Image, Lease, Span
+from ..schedule import Image, Lease
 
 if TYPE_CHECKING:
     from ....studies.base.work import RequestedRows, Work
@@ -118,25 +118,17 @@ class Worklist:
             n_images * estimate(missing, known) for missing, known, n_images in self._patterns
         )
 
-    def list_spans(self, left_out: Container[Image] = ()) -> list[Span]:
-        """Return the images in the form in which the schedule takes them."""
-        kept = (image for image in self.images if image not in left_out)
-        return [Span(shard, position, position + 1) for shard, position in kept]
-
-    def build_leases(self, spans: Iterable[Span]) -> Iterator[Lease]:
+    def build_leases(self, images: Iterable[Image]) -> Iterator[Lease]:
         """Collect everything that a worker needs in order to compute some images."""
-        for span in spans:
-            for image in span.list_images():
-                shard, number = self._locate(image)
-                part_numbers = shard.order_part_nW[number].tolist()
-                orders = {
-                    row: shard.parts[part]
-                    for row, part in zip(self._row_ids, part_numbers, strict=True)
-                    if part >= 0
-                }
-                yield Lease(
-                    image, shard.index.get_ref(image[1]), self.get_missing_rows(image), orders
-                )
+        for image in images:
+            shard, number = self._locate(image)
+            part_numbers = shard.order_part_nW[number].tolist()
+            orders = {
+                row: shard.parts[part]
+                for row, part in zip(self._row_ids, part_numbers, strict=True)
+                if part >= 0
+            }
+            yield Lease(image, shard.index.get_ref(image[1]), self.get_missing_rows(image), orders)
 
     def get_shard_and_key(self, image: Image) -> tuple[str, str]:
         """Look up the names under which an image is stored in the results."""

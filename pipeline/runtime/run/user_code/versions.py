@@ -4,7 +4,7 @@ A version consists of the hash of the source, and of what the code has returned 
 """
 
 import copy
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
@@ -113,8 +113,8 @@ class UserCode:
             lineage=lineage,
             order_code=self._list_versions(method, own.players, own.masking, own.answer),
             metric_code=self._list_versions(own.metrics, own.curve_masking),
-            order_results=_list_revisions(of_order),
-            metric_results=_list_revisions(of_metric),
+            order_results={subject.key: trial.revision for subject, trial in of_order},
+            metric_results={subject.key: trial.revision for subject, trial in of_metric},
         )
 
     def _list_versions(self, *components: Settings | None) -> dict[str, str]:
@@ -131,10 +131,6 @@ def _explain_revision(trial: Trial) -> str:
     if trial.source:
         return "has changed: its source or its result for the same image differs"
     return "has changed: it gives another result for the same image"
-
-
-def _list_revisions(tried: Iterable[TriedCode]) -> dict[str, str]:
-    return {subject.key: trial.revision for subject, trial in tried}
 
 
 def _check_source_version(source: RunDir, version: RowVersion) -> None:

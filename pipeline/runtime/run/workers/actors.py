@@ -1,7 +1,9 @@
-"""Start, call and end the Ray actors of a run."""
+"""Start, call and end the Ray actors of a run, and detect that their cluster has died."""
 
+import logging
 import os
 import re
+import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
@@ -13,11 +15,12 @@ from ray.exceptions import OutOfMemoryError, RayError, RayTaskError
 
 from ....core.system.file_stamps import COMMAND_ID_VARIABLE, get_command_id
 from ....core.system.reference_location import REFERENCE_VARIABLE
+from ....core.system.running_clock import RunningClock
 from ....core.system.variable_references import collect_referenced_variables
 from ....data.decoding.dicom_columns import SALT_VARIABLE, read_salt
+from ..errors import ClusterLostError
 from ..settings import WORKER_ENVIRONMENT
 from .embedded_ray import PREPARED_RESOURCE
-from .health import HealthMonitor
 from .placement import ActorGroup, plan_actor_layout
 from .pool import WorkerDiedError, WorkerPool, describe_worker_error
 from .worker import Worker
@@ -25,6 +28,11 @@ from .workload import Workload
 
 GPU_ERROR_PATTERN = re.compile(r"\b(CUDA|HIP|cuDNN) error: ")
 """Finds the cause of a GPU's error in a traceback that Ray has turned into text."""
+logger = logging.getLogger(__name__)
+
+HEALTH_CHECK_INTERVAL_S = 3.0
+CLUSTER_TIMEOUT_S = 20.0
+"""A cluster that has not responded for this long counts as dead."""
 
 
 class ActorPool(WorkerPool):
@@ -112,3 +120,45 @@ def describe_actor_error(error: BaseException) -> str:
     _, is_usage_error, message = " ".join(lines).rpartition("UsageError: ")
     gpu_errors = (line for line in lines if GPU_ERROR_PATTERN.search(line))
     return next(gpu_errors, message if is_usage_error else lines[-1])
+
+
+class HealthMonitor:
+    """Polls the cluster from its construction until `stop` is called.
+
+    The polling runs on a background thread, because a request to a dead cluster may never return.
+    """
+
+    def __init__(self) -> None:
+        self._driver_node_id = ray.get_runtime_context().get_node_id()
+        self._clock = RunningClock()
+        self._last_response_at = self._clock.read()
+        self._is_own_node_dead = False
+        self._stopped = threading.Event()
+        threading.Thread(target=self._poll_until_stopped, name="health", daemon=True).start()
+
+    def stop(self) -> None:
+        """End the polling."""
+        self._stopped.set()
+
+    def check(self) -> None:
+        """Verify that the cluster is alive, from the last poll and without blocking."""
+        cause = "the driver's own node is dead" if self._is_own_node_dead else None
+        silent_s = self._clock.read() - self._last_response_at
+        if cause is None and silent_s > CLUSTER_TIMEOUT_S:
+            cause = f"no response for {silent_s:.0f} s"
+        if cause is not None:
+            self.stop()
+            raise ClusterLostError(
+                f"Ray has died ({cause}). The finished rows are kept. Run the same command again "
+                "to compute the rest."
+            )
+
+    def _poll_until_stopped(self) -> None:
+        """Poll the cluster at regular intervals. `check` decides when failed polls are fatal."""
+        while not self._stopped.wait(HEALTH_CHECK_INTERVAL_S):
+            try:
+                dead_nodes = [node["NodeID"] for node in ray.nodes() if not node["Alive"]]
+                self._is_own_node_dead = self._driver_node_id in dead_nodes
+                self._last_response_at = self._clock.read()
+            except Exception as error:
+                logger.debug("The cluster does not respond: %s", error)

@@ -232,9 +232,7 @@ def _plan_with_gpus(
     n_slots, cores = _count_gpu_slots(gpus_per_actor, nodes, max(0.0, 1 - cpu_actor_fraction))
     n_actors = cluster["actors"] or n_slots or 1
     if cluster["address"] is None and n_slots:
-        n_actors = min(
-            n_actors, n_slots
-        )  # An embedded Ray never grows, so more would wait forever.
+        n_actors = min(n_actors, n_slots)  # An embedded Ray never grows.
     resources = {"num_gpus": gpus_per_actor, "num_cpus": cores}
     groups = [ActorGroup(actors=n_actors, resources=resources)]
     if n_cpu_actors:

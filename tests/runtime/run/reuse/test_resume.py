@@ -70,7 +70,7 @@ def scan_run(out, work, messages=None, **options) -> Worklist:
 
 
 def take_missing_rows(worklist: Worklist) -> dict[tuple[str, str], list[str]]:
-    leases = worklist.build_leases(worklist.list_spans())
+    leases = worklist.build_leases(worklist.images)
     return {
         (lease.ref.shard, lease.ref.key): [m for m, _ in lease.missing_rows] for lease in leases
     }
@@ -94,8 +94,7 @@ def test_orders_stored_under_another_metric_are_reused(tmp_path, shards):
     run = commit(tmp_path / "run", other)
     worklist = scan_run(tmp_path / "run", work)
     leases = {
-        (lease.ref.shard, lease.ref.key): lease
-        for lease in worklist.build_leases(worklist.list_spans())
+        (lease.ref.shard, lease.ref.key): lease for lease in worklist.build_leases(worklist.images)
     }
     assert leases["x.tar", "b"].orders == {("one", "insertion"): (run.out, run.list_parts()[0])}
     assert leases["x.tar", "a"].orders == {}
@@ -111,7 +110,7 @@ def test_orders_of_source_run_are_reused(tmp_path, shards):
         worklist = scan_run(out, work)
         leases = {
             (lease.ref.shard, lease.ref.key): lease
-            for lease in worklist.build_leases(worklist.list_spans())
+            for lease in worklist.build_leases(worklist.images)
         }
         source_part = (source.out, source.list_parts()[0])
         assert leases["x.tar", "b"].orders == {("one", "insertion"): source_part}

@@ -16,11 +16,10 @@ from ray.exceptions import RayError
 from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.runtime.run.errors import ClusterLostError
 from pixel_quorum.runtime.run.stopping import listen_for_stop
-from pixel_quorum.runtime.run.workers import health as health_module
-from pixel_quorum.runtime.run.workers.actors import describe_actor_error
+from pixel_quorum.runtime.run.workers import actors as actors_module
+from pixel_quorum.runtime.run.workers.actors import HealthMonitor, describe_actor_error
 from pixel_quorum.runtime.run.workers.cluster import connect_to_ray
 from pixel_quorum.runtime.run.workers.embedded_ray import PREPARED_RESOURCE
-from pixel_quorum.runtime.run.workers.health import HealthMonitor
 from pixel_quorum.runtime.run.workers.placement import plan_actor_layout
 from tests.support.processes import ROOT
 from tests.support.ray_heads import build_offline_environment
@@ -40,9 +39,9 @@ def set_resources(monkeypatch):
 
     def configure(nodes: int = 1, **node_resources: float) -> None:
         total = {name: nodes * value for name, value in node_resources.items()}
-        monkeypatch.setattr(health_module.ray, "cluster_resources", lambda: total)
+        monkeypatch.setattr(actors_module.ray, "cluster_resources", lambda: total)
         live_nodes = [{"Alive": True, "Resources": node_resources}] * nodes
-        monkeypatch.setattr(health_module.ray, "nodes", lambda: [*live_nodes, {"Alive": False}])
+        monkeypatch.setattr(actors_module.ray, "nodes", lambda: [*live_nodes, {"Alive": False}])
 
     return configure
 
@@ -137,9 +136,9 @@ def test_a_usable_gpu_is_named_and_can_be_declined(set_resources, monkeypatch):
 def test_amd_gpus_of_slurm_are_named_as_ray_requires(monkeypatch, visible, expected):
     seen = []
     monkeypatch.setattr(
-        health_module.ray, "init", lambda **_: seen.append(os.getenv("HIP_VISIBLE_DEVICES"))
+        actors_module.ray, "init", lambda **_: seen.append(os.getenv("HIP_VISIBLE_DEVICES"))
     )
-    monkeypatch.setattr(health_module.ray, "shutdown", lambda: None)
+    monkeypatch.setattr(actors_module.ray, "shutdown", lambda: None)
     monkeypatch.setattr("pixel_quorum.runtime.run.workers.cluster.read_ray_token", lambda: None)
     with patch.dict(os.environ, ROCR_VISIBLE_DEVICES=visible):
         os.environ.pop("HIP_VISIBLE_DEVICES", None)
@@ -212,9 +211,9 @@ def cluster_state(monkeypatch):
     """Mock a healthy cluster of one node, and return its state for the test to change."""
     state = SimpleNamespace(nodes=[{"NodeID": "me", "Alive": True}])
     context = SimpleNamespace(get_node_id=lambda: "me")
-    monkeypatch.setattr(health_module.ray, "get_runtime_context", lambda: context)
-    monkeypatch.setattr(health_module.ray, "nodes", lambda: state.nodes)
-    monkeypatch.setattr(health_module, "HEALTH_CHECK_INTERVAL_S", 0.01)
+    monkeypatch.setattr(actors_module.ray, "get_runtime_context", lambda: context)
+    monkeypatch.setattr(actors_module.ray, "nodes", lambda: state.nodes)
+    monkeypatch.setattr(actors_module, "HEALTH_CHECK_INTERVAL_S", 0.01)
     return state
 
 
@@ -273,8 +272,8 @@ def test_the_first_signal_ends_a_preparation_but_no_later_work():
 
 
 def test_unresponsive_ray_raises_cluster_lost(cluster_state, monkeypatch):
-    monkeypatch.setattr(health_module, "CLUSTER_TIMEOUT_S", 0.1)
-    monkeypatch.setattr(health_module.ray, "nodes", lambda: time.sleep(60))
+    monkeypatch.setattr(actors_module, "CLUSTER_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(actors_module.ray, "nodes", lambda: time.sleep(60))
     health = HealthMonitor()
     with pytest.raises(ClusterLostError, match="no response for 0 s"):
         wait_and_check(health)
