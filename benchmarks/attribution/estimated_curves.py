@@ -25,7 +25,7 @@ import numpy as np
 import pyarrow.parquet as pq
 from matplotlib.figure import Figure
 
-from pixel_quorum.analysis.statistics import Band
+from pixel_quorum.analysis.statistics.bootstrap import Band
 from pixel_quorum.attribution.metrics.curve_sampling import CurveSample, choose_stride
 from pixel_quorum.curves.analysis.curve_points import CurvePoints
 

@@ -13,7 +13,7 @@ from urllib.parse import quote
 import pyarrow as pa
 from torch import nn
 
-from ..analysis.statistics import build_typed_table
+from ..analysis.statistics.summary_files import build_typed_table
 from ..core.components.user_code import store_function
 from ..core.components.user_code.snapshot import is_method_object
 from ..core.storage import RunDir, Storage, open_rows

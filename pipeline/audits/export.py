@@ -26,9 +26,9 @@ import pyarrow.compute as pc
 from PIL import Image
 from scipy import ndimage
 
-from ..analysis import statistics
 from ..analysis.projection import get_original_size, project_to_original
 from ..analysis.report.image_reader import RunImageReader
+from ..analysis.statistics.summary_files import save_summary
 from ..analysis.statistics.units import list_image_names
 from ..core.storage import RunDir, Storage
 from ..core.system.counts import format_count
@@ -95,7 +95,7 @@ def export_findings(run: RunDir, stored: StoredFindings, to: str) -> str:
             (evidence_row,) = evidence.slice(evidence_indices[shard, key], 1).to_pylist()
             sample = _write_sample(evidence_row, attributes, box, reader, destination)
             samples[f"{shard}/{key}"] = sample
-    statistics.save_summary(destination, "findings", rows)
+    save_summary(destination, "findings", rows)
     _write_json(destination, "samples.json", {"samples": list(samples.values())})
     _write_detection_dataset(destination, samples)
     for concept in stored.concepts:

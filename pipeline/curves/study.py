@@ -9,7 +9,8 @@ import pyarrow as pa
 
 from ..analysis.report.content import MeanCurve
 from ..analysis.report.method_styles import STYLES_FILE_STEM
-from ..analysis.statistics import LABEL_COLUMNS, build_typed_table
+from ..analysis.statistics.groups import LABEL_COLUMNS
+from ..analysis.statistics.summary_files import build_typed_table
 from ..attribution.metrics.direction import (
     MORE_IS_BETTER,
     get_declared_directions,

@@ -8,10 +8,11 @@ from typing import Any
 
 import yaml
 
-from ..analysis import statistics
 from ..analysis.report import page
 from ..analysis.report.method_styles import MethodStyles
 from ..analysis.report.tables import Table
+from ..analysis.statistics.groups import summarize_failures
+from ..analysis.statistics.summary_files import replace_table, save_summary
 from ..core.components.options import read_options
 from ..core.storage import RowScope, RunDir, RunView, Storage
 from ..core.storage.gaps import list_gaps
@@ -78,7 +79,7 @@ def aggregate_and_report(
     if scored_cells:
         subject = " ".join(filter(None, (summary.subject for summary in summaries)))
         table = replace(comparison.build_sweep_table(scored_cells), subject=subject)
-        statistics.save_summary(run, "sweep", table.records)
+        save_summary(run, "sweep", table.records)
         _save_table(run, "sweep", table)
         # The main job has shown these means as methods by cells.
         paragraphs += [table.to_text()] * all("cells" not in x.document for x in summaries)
@@ -181,12 +182,12 @@ def save_study_files(
     A Parquet table of an earlier aggregation is deleted if this summary has no such table.
     """
     rows = comparison.add_sweep_columns(summary.rows, sweep_cells)
-    statistics.save_summary(run, summary.name, rows, summary.optional_columns)
+    save_summary(run, summary.name, rows, summary.optional_columns)
     for name, arrow_table in summary.extra_files.items():
-        statistics.replace_table(run, name, arrow_table)
+        replace_table(run, name, arrow_table)
     with announce_if_slow("Writing the scores of all images ...", sys.stderr):
         for name, batches in summary.build_image_files().items():
-            statistics.replace_table(run, name, batches)
+            replace_table(run, name, batches)
     for name, table in summary.document.tables.items():
         _save_table(run, name, table)
 
@@ -194,7 +195,7 @@ def save_study_files(
 def _list_notes(summaries: Sequence[StudySummary]) -> list[str]:
     """Return the warnings about the images, and about failed, outdated and missing rows."""
     failure_lines = [
-        statistics.summarize_failures(summary.run) if summary.failures is None else summary.failures
+        summarize_failures(summary.run) if summary.failures is None else summary.failures
         for summary in summaries
     ]
     views = [summary.run for summary in summaries if isinstance(summary.run, RunView)]

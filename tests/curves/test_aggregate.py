@@ -6,7 +6,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from pixel_quorum.analysis.statistics import compute_bootstrap_intervals
+from pixel_quorum.analysis.statistics.bootstrap import compute_bootstrap_intervals
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.curves.analysis.curve_readout import compute_highest_confidence
 from pixel_quorum.curves.report.gallery_tiles import compute_pick_heatmap

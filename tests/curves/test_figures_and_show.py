@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from pixel_quorum.analysis import statistics
+from pixel_quorum.analysis.statistics.summary_files import replace_table
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.errors import UsageError
 from pixel_quorum.jobs import figures, show
@@ -44,7 +44,7 @@ def run(tmp_path) -> RunDir:
 def aggregated_run(run) -> RunDir:
     settings = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
     (study,) = registry.summarize_run(settings | {"out": run.out})
-    statistics.replace_table(run, "curves", study.extra_files["curves"])
+    replace_table(run, "curves", study.extra_files["curves"])
     return run
 
 

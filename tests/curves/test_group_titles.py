@@ -9,7 +9,7 @@ from PIL import Image
 
 from pixel_quorum.analysis.report import GroupName, Section, page
 from pixel_quorum.analysis.report.method_styles import COLOURS, MethodStyles
-from pixel_quorum.analysis.statistics import count_images, group_rows
+from pixel_quorum.analysis.statistics.groups import count_images, group_rows
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.core.storage.provenance import StoredSettings

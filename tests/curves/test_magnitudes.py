@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
-from pixel_quorum.analysis import statistics
 from pixel_quorum.analysis.report.method_styles import MethodStyles
+from pixel_quorum.analysis.statistics.summary_files import replace_table
 from pixel_quorum.curves.analysis.magnitudes import build_magnitudes_note
 from pixel_quorum.curves.analysis.row_settings import read_row_settings
 from pixel_quorum.curves.study import summarize_curves
@@ -67,7 +67,7 @@ def test_tables_and_charts_have_the_note_and_keep_their_columns(tmp_path, rival,
 @RIVALS
 def test_commands_print_the_note(tmp_path, capsys, rival, is_marked):
     run = write_run(tmp_path, rival)
-    statistics.replace_table(run, "curves", summarize(run).extra_files["curves"])
+    replace_table(run, "curves", summarize(run).extra_files["curves"])
     for command in (
         ("compare", f"against={run.out}", "gallery=0"),
         ("figures", "formats=[svg]", "quantities=[probability]"),

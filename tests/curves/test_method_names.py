@@ -10,7 +10,7 @@ import yaml
 from benchmarks.attribution.presets import SEARCH_PRESETS
 from pixel_quorum.analysis.report.method_styles import STYLES_FILE_STEM, MethodStyles
 from pixel_quorum.analysis.report.paper_names import PAPER_NAMES
-from pixel_quorum.analysis.statistics import replace_table
+from pixel_quorum.analysis.statistics.summary_files import replace_table
 from pixel_quorum.core.storage import Storage
 from pixel_quorum.runtime.config.yaml_files import CONF_DIR
 from tests.support.commands import run_job_inline

@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 import pytest
 from PIL import Image
 
-from pixel_quorum.analysis.statistics import save_summary
+from pixel_quorum.analysis.statistics.summary_files import save_summary
 from pixel_quorum.attribution.methods.base import list_searched_maskings
 from pixel_quorum.core.components import build_component, get_component_name
 from pixel_quorum.curves.analysis import paper_tables

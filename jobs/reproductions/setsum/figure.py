@@ -14,7 +14,7 @@ import pyarrow as pa
 
 from pixel_quorum.analysis.report import figures
 from pixel_quorum.analysis.report.grid import Grid, Plot, Series
-from pixel_quorum.analysis.statistics import Band, compute_bootstrap_intervals
+from pixel_quorum.analysis.statistics.bootstrap import Band, compute_bootstrap_intervals
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.errors import UsageError
 

@@ -12,7 +12,7 @@ from markupsafe import Markup
 from ...core.storage import RunDir
 
 if TYPE_CHECKING:
-    from ..statistics import Band
+    from ..statistics.bootstrap import Band
 
 IMAGE_ERROR_PREFIX = "The image is not shown: "
 

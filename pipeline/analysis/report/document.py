@@ -23,7 +23,7 @@ from .grid import Grid, Plot, Series
 from .tables import Table, format_wide_table, wrap_text
 
 if TYPE_CHECKING:
-    from ..statistics import Band
+    from ..statistics.bootstrap import Band
 
 
 class Output(Flag):

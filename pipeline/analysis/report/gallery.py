@@ -13,7 +13,7 @@ from PIL import Image
 from ...core.storage import RunDir
 from ...data.parsing.reply_phrases import split_at_phrase
 from ...errors import UsageError
-from ..statistics import IMAGE_COLUMNS
+from ..statistics.groups import IMAGE_COLUMNS
 from . import encoding
 from .content import IMAGE_ERROR_PREFIX, GalleryEntry, GroupName, ImageView
 from .image_reader import GalleryRow, RunImageReader

@@ -20,7 +20,7 @@ from markupsafe import Markup
 from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...core.system.failures import group_failure_reasons
-from ..statistics import IMAGE_COLUMNS
+from ..statistics.groups import IMAGE_COLUMNS
 from . import overlays
 from .bundle import bundle_scripts, read_style_sheets, read_uplot_script
 from .content import CurveChart, GalleryEntry, Section

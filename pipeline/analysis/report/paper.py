@@ -13,7 +13,8 @@ from matplotlib.figure import Figure
 from ...core.components.metric_settings import DEFAULT_METRIC
 from ...core.storage import Storage
 from ...errors import UsageError
-from ..statistics import LABEL_COLUMNS, Band
+from ..statistics.bootstrap import Band
+from ..statistics.groups import LABEL_COLUMNS
 from ..statistics.summary_files import load_table
 from . import figures
 from .content import ChartLine, CurveChart, GroupName, MeanCurve, mark_estimates, shorten_title

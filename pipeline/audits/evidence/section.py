@@ -13,7 +13,7 @@ from ...analysis.report import Section, encoding, overlays
 from ...analysis.report.gallery import Gallery
 from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...analysis.report.templates import render_template
-from ...analysis.statistics import IMAGE_COLUMNS, count_images
+from ...analysis.statistics.groups import IMAGE_COLUMNS, count_images
 from ...core.storage import RunDir
 from .class_maps import ClassMap, build_object_locator, draw_class_map
 from .rows import Outcome

@@ -9,8 +9,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...analysis.report import GroupName
-from ...analysis.statistics import IMAGE_COLUMNS, compute_bootstrap_intervals, group_rows
 from ...analysis.statistics.attributes import select_subset
+from ...analysis.statistics.bootstrap import compute_bootstrap_intervals
+from ...analysis.statistics.groups import IMAGE_COLUMNS, group_rows
 from ...analysis.statistics.units import Units, estimate_rate, iter_image_names
 from ...core.storage import RunDir
 from ...studies.base import AggregationOptions

@@ -13,7 +13,7 @@ from ...runtime.sweep.cell_names import name_cells
 from ...runtime.sweep.definition import get_group_name
 from .cell_rankings import CellRanking
 from .columns import ColumnBuilder, GridColumn, join_objectives
-from .metric_grid import MetricGrid
+from .metric_grid import MetricGrid, number_twins
 from .scored_rows import GROUP_HEADINGS, RowGroup, ScoredRows
 
 MODEL_NAMING_OPTIONS = frozenset(
@@ -155,7 +155,8 @@ def _build_cells(
     """Return each cell with its rows under all metrics. Equal choices of images share a builder."""
     builders = {builder.rows.counted_N.tobytes(): builder}
     settings, cells = _describe_distinctly(joined), []
-    for entry, name, own_settings in zip(joined, _name_distinctly(settings), settings, strict=True):
+    names = number_twins([name or "methods" for name in name_cells(settings)], " #")
+    for entry, name, own_settings in zip(joined, names, settings, strict=True):
         own_builder = builder
         if rows := _select_images(builder.rows, entry.options):
             images = rows.counted_N.tobytes()
@@ -249,15 +250,6 @@ def _describe_distinctly(joined: Sequence[_JoinedRecords]) -> list[dict[str, str
         }
         described.append({**model, **entry.options, **labels})
     return described
-
-
-def _name_distinctly(settings: Sequence[Mapping[str, str]]) -> list[str]:
-    """Name cells by their options, then by their labels, and as a last resort by a number."""
-    names = [name or "methods" for name in name_cells(settings)]
-    return [
-        name if names.count(name) == 1 else f"{name} #{names[: index + 1].count(name)}"
-        for index, name in enumerate(names)
-    ]
 
 
 def _hides_model(entry: _JoinedRecords, joined: Sequence[_JoinedRecords]) -> bool:

@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...analysis.statistics import Band
+from ...analysis.statistics.bootstrap import Band
 from ...analysis.statistics.sparse_curves import SparseCurves
 from .curve_readout import RaggedCurves
 

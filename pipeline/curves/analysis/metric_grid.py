@@ -298,9 +298,9 @@ def _name_distinctly(columns: Sequence[GridColumn]) -> list[GridColumn]:
     return [replace(columns[i], heading=name) for i, name in enumerate(headings)]
 
 
-def number_twins(names: Sequence[str]) -> list[str]:
+def number_twins(names: Sequence[str], separator: str = ", variant ") -> list[str]:
     """Make equal names distinct."""
     return [
-        name if names.count(name) == 1 else f"{name}, variant {names[: index + 1].count(name)}"
+        name if names.count(name) == 1 else f"{name}{separator}{names[: index + 1].count(name)}"
         for index, name in enumerate(names)
     ]

@@ -6,10 +6,14 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
-from ...analysis.statistics.directions import read_metric_directions
 from ...attribution.methods.base import Method, MethodTraits
 from ...attribution.methods.gain_map import has_gains
-from ...attribution.metrics.direction import Directions, get_measure_name, is_most_important_first
+from ...attribution.metrics.direction import (
+    Directions,
+    get_declared_directions,
+    get_measure_name,
+    is_most_important_first,
+)
 from ...attribution.metrics.estimated import Estimated, apply_curve_points
 from ...attribution.metrics.full_heatmaps import has_pooled_heatmap
 from ...attribution.metrics.function import FunctionMetric
@@ -30,6 +34,7 @@ from ...core.components.options import read_options
 from ...core.storage.provenance import (
     ComponentSettings,
     StoredSettings,
+    keep_distinct_settings,
 )
 from ...errors import UsageError
 from ...studies.base.description import ResultDescription, describe_results
@@ -302,3 +307,22 @@ def _label_distinctly(metrics: Mapping[str, StoredMetric]) -> dict[str, StoredMe
         identity: replace(metric, label=label)
         for (identity, metric), label in zip(metrics.items(), labels, strict=True)
     }
+
+
+def read_metric_directions(
+    stored_settings: Sequence[StoredSettings], plugins: Sequence[str] = ()
+) -> dict[str, Directions]:
+    """Return the `more_is_better` declaration of each fingerprint's metric, where it is known.
+
+    The declaration is read from the metric's class if that class can be imported. Otherwise the
+    declaration that was stored with the rows is used.
+    """
+    by_fingerprint: dict[str, Directions] = {}
+    for stored in keep_distinct_settings(stored_settings):
+        directions = stored.more_is_better
+        with suppress(UsageError, AttributeError):  # The class is gone, or is not in `plugins`.
+            metric = build_component(stored.metric or {}, "metric", plugins)
+            directions = get_declared_directions(metric)
+        if directions is not None:
+            by_fingerprint |= dict.fromkeys(stored.fingerprints.values(), directions)
+    return by_fingerprint

@@ -59,18 +59,11 @@ def find_seed_pools(
     ]
 
 
-def _get_variant_without_seed(name: GroupName) -> str:
-    """Return the part of a title after the method, without any `seed=` entry."""
-    entries = name.variant.split(", ")
-    return ", ".join(entry for entry in entries if entry and not entry.startswith("seed="))
-
-
 def _build_pool_name(names: Sequence[GroupName], *, keeps_numbers: bool = False) -> GroupName:
     """Name a pool after its methods, by default without the numbers at the ends of their names."""
     methods = (name.method for name in names)
     stems = dict.fromkeys(x if keeps_numbers else re.sub(r"_?\d+$", "", x) for x in methods)
+    entries = (x for x in names[0].variant.split(", ") if x and not x.startswith("seed="))
     return replace(
-        names[0],
-        method=f"{' and '.join(stems)} ({len(names)} seeds)",
-        variant=_get_variant_without_seed(names[0]),
+        names[0], method=f"{' and '.join(stems)} ({len(names)} seeds)", variant=", ".join(entries)
     )

@@ -11,7 +11,7 @@ import numpy as np
 
 from ...analysis.report import GroupName, MeanCurve
 from ...analysis.report.tables import Record
-from ...analysis.statistics import Band
+from ...analysis.statistics.bootstrap import Band
 from ...analysis.statistics.intervals import Interval
 from ...analysis.statistics.means import Sample, count_distinct, estimate_means
 from ...attribution.methods.base import Method, MethodTraits

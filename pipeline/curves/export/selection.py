@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...analysis.statistics import IMAGE_COLUMNS
+from ...analysis.statistics.groups import IMAGE_COLUMNS
 from ...attribution.methods.banzhaf_pairs import BanzhafPairs
 from ...core.components import suggest_names
 from ...core.facts import TRANSFORM_KEY

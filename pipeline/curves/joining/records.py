@@ -2,18 +2,25 @@
 
 import json
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
 import pyarrow as pa
 
 from ...analysis.report.method_styles import STYLES_FILE_STEM, MethodStyles
-from ...analysis.statistics import replace_table
+from ...analysis.statistics.summary_files import replace_table
 from ...core.storage import RowScope, ScopeEntry
+from ...core.storage.gaps import find_unfinished
 from ...core.storage.joined import JoinedDatasets
-from ...core.storage.requests import KeysByShard
-from ...core.storage.selections import load_coverages, record_coverages
+from ...core.storage.requests import (
+    WHOLE,
+    KeysByShard,
+    RequestedResult,
+    add_requests,
+    list_stored_results,
+)
+from ...core.storage.selections import Selection, load_coverages, record_coverages
 from ...data.summary import SUMMARY_FILE
 from ...runtime.config import history
 from ...runtime.sweep.cell_records import load_cell_records, save_cell_records
@@ -21,6 +28,7 @@ from ...runtime.verification import read_last_accepted_settings
 from .datasets import NO_SELECTION, keep_distinct
 from .directories import Directory
 from .index import RowIndex, list_distinct
+from .slices import explain_missing_slices
 
 
 def join_scopes(
@@ -125,3 +133,54 @@ def _unite_keys(selections: Sequence[KeysByShard]) -> KeysByShard:
         for shard, keys in keys_by_shard.items():
             arrays[shard].append(keys)
     return {shard: pa.concat_arrays(own).unique().sort() for shard, own in sorted(arrays.items())}
+
+
+def join_requests(index: RowIndex, replaced: Collection[str]) -> list[RequestedResult]:
+    """Merge the requests of a join's directories. `replaced` names results that are dropped."""
+    locations = {directory.location for directory in index.directories}
+    requests = [
+        request
+        for request in _list_requests(index.target)
+        # A source itself is more recent than what an earlier join has recorded of it.
+        if request.fingerprint not in ("", *replaced) and request.source not in locations
+    ]
+    for source in index.sources:
+        offered = [
+            replace(request, source=request.source or source.location)
+            for request in _list_requests(source)
+            if request.source not in locations
+        ]
+        if source.is_locked and not any(find_unfinished(source.run, source.requests)):
+            # Its command has not ended, and may request more, as a sweep does.
+            offered = [replace(x, images=None) if x.state == "open" else x for x in offered]
+        if not (offered or source.parts):  # Its command has not yet recorded anything.
+            unknown = {"fingerprint": "", "method": "", "variants": (), "selection": Selection()}
+            offered = [RequestedResult(**unknown, source=source.location)]
+        requests = add_requests(requests, offered)
+    current = {fingerprint for (fingerprint,) in list_distinct(index.current_N, index.fingerprint)}
+    awaited = {"", *(x for own in index.directories for x in _list_last_fingerprints(own))}
+    kept = [request for request in requests if request.fingerprint in current | awaited]
+    return explain_missing_slices(kept, index.directories)
+
+
+def _list_last_fingerprints(directory: Directory) -> list[str]:
+    last = () if directory.was_joined_last else directory.requested
+    unfinished = [x.fingerprint for x in directory.requests if x.source and x.state == "open"]
+    return [*unfinished, *(x for stored in last for x in stored.fingerprints.values())]
+
+
+def _list_requests(directory: Directory) -> Sequence[RequestedResult]:
+    """List a directory's requests, after those that only the metadata of its rows tells of."""
+    recorded = [x for x in directory.requests if x.fingerprint not in directory.renamed]
+    fingerprints = {request.fingerprint for request in recorded}
+    subjects, slots = {x.subject for x in recorded}, {x.slot for x in recorded}
+    earlier = {
+        result.slot: replace(result, state="finished")
+        for stored in directory.stored
+        for result in list_stored_results(stored)
+        if result.fingerprint in directory.fingerprints
+        if result.fingerprint not in fingerprints
+        # A directory may have computed several slices in turn.
+        or (result.part != WHOLE and result.subject in subjects and result.slot not in slots)
+    }
+    return [*earlier.values(), *recorded]

@@ -20,7 +20,6 @@ from .directories import Directory, read_sources
 from .images import ImageVersions
 from .index import RowIndex
 from .methods import MethodVersions, discard_shelved_copies
-from .requests import join_requests
 from .slices import withdraw_renamed_slices
 
 
@@ -105,7 +104,7 @@ def join_runs(
                 f"join: There is nothing to join, because there are no rows yet in {names}."
             )
         # A copy of some samples does not answer for the gaps of its source.
-        requests = join_requests(index, replaced | renamed) if samples is None else []
+        requests = records.join_requests(index, replaced | renamed) if samples is None else []
         datasets = join_datasets(index, plugins)
         model_names = copying.name_models(index)
         scope = records.join_scopes(index, datasets, model_names)

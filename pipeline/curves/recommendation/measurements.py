@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 import numpy as np
 import pyarrow as pa
 
-from ...analysis.statistics import IMAGE_COLUMNS
+from ...analysis.statistics.groups import IMAGE_COLUMNS
 from ...analysis.statistics.score_array import ScoreArray
 from ...core.storage.parts import find_distinct_rows, mark_value, to_float_array
 from ..rows import restore_method_orders

@@ -14,7 +14,7 @@ from ...analysis.report.tables import (
     format_interval,
     format_number,
 )
-from ...analysis.statistics import Band
+from ...analysis.statistics.bootstrap import Band
 from ...core.system.counts import format_count, join_words
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.savings import Saving, SavingSummary

@@ -10,7 +10,7 @@ import numpy as np
 
 from ...analysis.report.content import ChartLine, CurveChart, MeanCurve, mark_estimates
 from ...analysis.report.document import Chart
-from ...analysis.statistics import Band
+from ...analysis.statistics.bootstrap import Band
 from ...attribution.metrics.direction import is_most_important_first
 from ...inference.game import OBJECTIVES
 from ..analysis.aggregate import CurvesAggregate

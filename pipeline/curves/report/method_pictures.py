@@ -12,7 +12,7 @@ from ...analysis.report import overlays
 from ...analysis.report.gallery import Gallery
 from ...analysis.report.grid import Grid, Picture
 from ...analysis.report.image_reader import GalleryRow, RunImageReader
-from ...analysis.statistics import IMAGE_COLUMNS
+from ...analysis.statistics.groups import IMAGE_COLUMNS
 from ...analysis.statistics.stored_rows import StoredRows
 from ...attribution.metrics.mosaic import Mosaic, compose_mosaic, locate_cell
 from ...data.rings import ImageRings

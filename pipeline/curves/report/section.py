@@ -22,7 +22,7 @@ from ...analysis.report.gallery import Gallery
 from ...analysis.report.glossary import explain_headings
 from ...analysis.report.grid import Grid
 from ...analysis.report.templates import render_grid, render_template
-from ...analysis.statistics import IMAGE_COLUMNS
+from ...analysis.statistics.groups import IMAGE_COLUMNS
 from ...attribution.methods.base import MethodTraits
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.summaries import GroupSummary

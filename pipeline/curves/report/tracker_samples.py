@@ -8,7 +8,7 @@ from PIL import Image
 from ...analysis.report import GroupName, overlays
 from ...analysis.report.gallery import Gallery
 from ...analysis.report.image_reader import GalleryRow
-from ...analysis.statistics import IMAGE_COLUMNS
+from ...analysis.statistics.groups import IMAGE_COLUMNS
 from ...analysis.statistics.stored_rows import StoredRows
 from ..rows import hide_sampled_curves, restore_method_orders
 from ..stored_gains import find_gaining_players

@@ -9,7 +9,7 @@ import gc
 import logging
 import os
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
@@ -25,7 +25,12 @@ from ...core.components.user_code.debugging import allow_debugging
 from ...core.components.user_code.functions import unpack_functions
 from ...core.system.allocation import count_usable_cores
 from ...core.system.command_caches import clear_command_caches
-from ...core.system.containers import explain_unwritable
+from ...core.system.containers import (
+    explain_unwritable,
+    is_in_image,
+    require_temporary_directory,
+    vanishes_with_container,
+)
 from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.files import DISK_ERRNOS
@@ -34,6 +39,7 @@ from ...core.system.pipe_permission import allow_pipes
 from ...core.system.terminal import guard_output
 from ...data.moving import use_command_places
 from ...errors import MultilineUsageError, RunError, UsageError
+from ..run.requested_gpus import check_requested_gpu
 from ..run.settings import TORCH_ENVIRONMENT
 from ..sweep import Sweep
 from ..sweep.grid import run_in_turn
@@ -45,7 +51,6 @@ from .help_text import format_help
 from .hydra_flags import HYDRA_FLAGS, answer_hydra_flag
 from .hydra_settings import check_hydra_settings, expand_configured_sweep
 from .job_schemas import RunConfig
-from .machine_checks import prepare_machine
 from .named_lists import NamedList
 from .output_files import check_output_files
 from .sweeps import iterate_valid_settings, parse_sweep
@@ -64,6 +69,7 @@ OBJECT_STORE_PACKAGES = (
 STDERR_DESCRIPTOR = 2
 OBJECTS_PER_COLLECTION = 10_000
 """The threshold of the garbage collector, whose default takes a sixth of the time of imports."""
+RESULT_SETTINGS = ("out", "to", "picture", "file")
 
 
 @dataclass(frozen=True)
@@ -119,8 +125,9 @@ class Command:
         cache directories.
         """
         _prepare_process()
-        if self.name != "submit":  # Its job would inherit the limit of the submitting machine.
-            _limit_threads()
+        # PyTorch would ignore a CPU quota. A submitted job must not inherit this machine's limit.
+        if self.name != "submit" and (n_cores := count_usable_cores()) < (os.cpu_count() or 1):
+            os.environ.setdefault("OMP_NUM_THREADS", str(n_cores))
         try:
             status = self.run(sys.argv[1:], owns_process=True)
         except (Exception, KeyboardInterrupt) as error:
@@ -221,7 +228,7 @@ class Command:
         if is_sweep:
             compose = partial(self._compose_settings, is_sweep=True, config_name=config_name)
             sweep = parse_sweep(overrides, compose)
-            prepare_machine(iterate_valid_settings(sweep))
+            _prepare_machine(iterate_valid_settings(sweep))
             valid_cells = iterate_valid_settings(sweep)
             sweeps_out = any(axis.option.lstrip("+") == "out" for axis in sweep.axes)
             cells = list(valid_cells if sweeps_out else islice(valid_cells, 1))
@@ -236,7 +243,7 @@ class Command:
         check_hydra_settings(config, overrides, is_sweep=False)
         settings = resolve_settings(config, self.schema)
         settings.pop("sweep", None)
-        prepare_machine([settings])
+        _prepare_machine([settings])
         check_output_files(self.name, settings)
         with use_command_places([settings]):
             self.job(separate_from_stored_datasets(self.name, settings, overrides))
@@ -282,12 +289,6 @@ def _prepare_process() -> None:
     sys.path.append(os.getcwd())  # Plugins may be here. They must not shadow installed packages.
     gc.set_threshold(OBJECTS_PER_COLLECTION)
     atexit.register(_skip_final_garbage_collection)
-
-
-def _limit_threads() -> None:
-    """Keep PyTorch from ignoring a CPU quota, and starting a thread for each of the cores."""
-    if (n_cores := count_usable_cores()) < (os.cpu_count() or 1):
-        os.environ.setdefault("OMP_NUM_THREADS", str(n_cores))
 
 
 def _skip_final_garbage_collection() -> None:
@@ -362,3 +363,25 @@ def _exit_with_message(error: BaseException) -> NoReturn:
         raise error
     print(f"error: {message}", file=sys.stderr)
     sys.exit(status)
+
+
+def _prepare_machine(cells: Iterable[Mapping[str, Any] | None]) -> None:
+    """Check the machine, and warn of results that would be lost with the container.
+
+    Of the settings of a sweep's cells, only the first valid ones are read.
+    """
+    require_temporary_directory()
+    if is_in_image():
+        _warn_of_vanishing_results(next(filter(None, cells), {}))
+    check_requested_gpu()
+
+
+def _warn_of_vanishing_results(settings: Mapping[str, Any]) -> None:
+    for name in (*RESULT_SETTINGS, *["baselines"] * bool(settings.get("promote"))):
+        if isinstance(path := settings.get(name), str) and vanishes_with_container(path):
+            print(
+                f"warning: {name}={path}: This path is on no volume, so the results will be lost "
+                "when the container is removed. Mount a directory, as with `docker run -v "
+                f"/data:/data`, and set {name}= to a path below it, or to a URL.",
+                file=sys.stderr,
+            )

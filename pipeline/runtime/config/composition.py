@@ -80,16 +80,16 @@ def compose_config(job: str, schema: type, overrides: Sequence[str]) -> DictConf
             raise explain_hydra_error(error, job, defaults) from None
 
     def load_method(preset: str) -> dict[str, Any]:
-        return _convert_to_dict(compose(job, *choices, f"methods=[{quote_text(preset)}]"))[
-            "methods"
-        ]
+        chosen = compose(job, *choices, f"methods=[{quote_text(preset)}]")
+        return _convert_to_dict(chosen)["methods"]
 
     def load_component(group: str, preset: str) -> dict[str, Any]:
-        if not search_paths:
-            _check_preset(group, preset)
-        return _convert_to_dict(compose(None, *search_paths, f"+{group}={quote_text(preset)}"))[
-            group
-        ]
+        if not search_paths and preset not in (presets := list_presets(group)):
+            if group == "metrics":
+                raise explain_unknown_metric(preset, presets)
+            raise UsageError(f"There is no {group} {preset}. {suggest_names(preset, presets)}")
+        chosen = compose(None, *search_paths, f"+{group}={quote_text(preset)}")
+        return _convert_to_dict(chosen)[group]
 
     config = copy.deepcopy(compose(job, *choices))
     lists = []
@@ -273,14 +273,6 @@ def _expand_path(text: str, name: str) -> str:
         wsl_path = f"/mnt/{drive[1].lower()}" + text[2:].replace("\\", "/")
         raise UsageError(f"{name}={text}: This is a Windows path. In WSL, write {wsl_path}.")
     return text
-
-
-def _check_preset(group: str, name: str) -> None:
-    """Raise UsageError, with advice, unless a metric or a masking is one of our presets."""
-    if name not in (presets := list_presets(group)):
-        if group == "metrics":
-            raise explain_unknown_metric(name, presets)
-        raise UsageError(f"There is no {group} {name}. {suggest_names(name, presets)}")
 
 
 def _assign_value(

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
 from ...analysis.report.document import Chart, Output, Pictures, TableBlock, Text
-from ...analysis.statistics import fill_missing_columns
+from ...analysis.statistics.summary_files import fill_missing_columns
 from ...core.system.share_links import hide_links
 from ...studies.base import StudySummary
 

@@ -2,8 +2,7 @@
 
 import numpy as np
 
-from ...analysis.statistics import draw_weight_blocks
-from ...analysis.statistics.bootstrap import compute_interval_from_draws
+from ...analysis.statistics.bootstrap import compute_interval_from_draws, draw_weight_blocks
 
 FRACTION_COLUMN_PREFIXES = (
     "undesirable",

@@ -17,7 +17,7 @@ from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.tables import Table, format_image_count, format_interval
 from ...analysis.report.templates import render_grid, render_template
-from ...analysis.statistics import count_images
+from ...analysis.statistics.groups import count_images
 from ...core.components.limits import MASK_CONTROLS
 from ...core.storage import RunDir
 from ..base.titles import LABEL_HEADINGS, find_varying_labels

@@ -10,8 +10,9 @@ import pyarrow.compute as pc
 import torch
 
 from ...analysis.report import GroupName
-from ...analysis.statistics import IMAGE_COLUMNS, Band, compute_bootstrap_intervals, group_rows
 from ...analysis.statistics.attributes import select_subset
+from ...analysis.statistics.bootstrap import Band, compute_bootstrap_intervals
+from ...analysis.statistics.groups import IMAGE_COLUMNS, group_rows
 from ...analysis.statistics.units import list_image_names
 from ...attribution.methods.undesirable import Undesirable
 from ...core.components.limits import MASK_CONTROLS

@@ -15,7 +15,7 @@ from pixel_quorum.analysis.report.document import (
 )
 from pixel_quorum.analysis.report.tables import Table
 from pixel_quorum.analysis.report.templates import MAX_TABLE_ROWS, render_document
-from pixel_quorum.analysis.statistics import Band
+from pixel_quorum.analysis.statistics.bootstrap import Band
 from pixel_quorum.runtime.tracking.results import TrackedResults
 
 EVERYWHERE = Output.SCREENS | Output.FILES | Output.ANY_TRACKER

@@ -8,9 +8,9 @@ import pytest
 from matplotlib.colors import rgb_to_hsv, to_rgb
 from PIL import Image
 
-from pixel_quorum.analysis import statistics
 from pixel_quorum.analysis.report import bundle, page, paper
 from pixel_quorum.analysis.report.method_styles import CONTROL_NAMES, MethodStyles
+from pixel_quorum.analysis.statistics.summary_files import replace_table
 from pixel_quorum.core.storage import RunDir, Storage
 from pixel_quorum.errors import UsageError
 from pixel_quorum.studies.base import registry
@@ -168,7 +168,7 @@ def test_subsets_and_quantities_have_curves_of_their_own(run):
 
 def test_stored_curves_equal_the_plotted_curves(run):
     (summary,) = registry.summarize_run(SETTINGS | {"out": run.out})
-    statistics.replace_table(run, "curves", summary.extra_files["curves"])
+    replace_table(run, "curves", summary.extra_files["curves"])
     drawn, stored = (
         list_curves(summary.build_section(0)),
         paper.parse_mean_curves(paper.read_points(run)),

@@ -8,13 +8,13 @@ import pytest
 import torch
 from PIL import Image
 
-from pixel_quorum.analysis.statistics.directions import read_metric_directions
 from pixel_quorum.api import evaluate_heatmaps
 from pixel_quorum.attribution.metrics.direction import get_declared_directions, get_direction_sign
 from pixel_quorum.attribution.metrics.function import FunctionMetric, wrap_metric_function
 from pixel_quorum.attribution.metrics.measures import Measure
 from pixel_quorum.core.components.user_code import functions
 from pixel_quorum.core.storage import RunDir
+from pixel_quorum.curves.analysis.row_settings import read_metric_directions
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
 from tests.support import paper

@@ -19,9 +19,9 @@ import wandb
 from PIL import Image
 from wandb.sdk.lib import wbauth
 
-from pixel_quorum.analysis import statistics
 from pixel_quorum.analysis.report.document import Chart
-from pixel_quorum.analysis.statistics import Band
+from pixel_quorum.analysis.statistics.bootstrap import Band
+from pixel_quorum.analysis.statistics.summary_files import save_summary
 from pixel_quorum.audits.findings.rows import EVIDENCE, MANIFEST_PATH, ROWS_VERSION
 from pixel_quorum.core.storage import Storage
 from pixel_quorum.errors import UsageError
@@ -105,7 +105,7 @@ def run(tmp_path_factory):
     settings = AGGREGATE | {"out": directory.out, "tracking": OFFLINE}
     study_summaries = registry.summarize_run(settings)
     for study in study_summaries:
-        statistics.save_summary(directory, study.name, study.rows)
+        save_summary(directory, study.name, study.rows)
     directory.write(directory.path("report", "index.html"), b"<html>")
     for _ in range(2):
         track_evaluation(folder / "run", config)
