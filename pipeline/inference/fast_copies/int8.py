@@ -16,11 +16,8 @@ import torch
 from filelock import FileLock
 from torch import Tensor
 
-from ...data.cache_files import (
-    get_cache_directory,
-    read_cache_file,
-    write_cache_file,
-)
+from ...data.array_cache import ArrayCache
+from ...data.cache_files import get_cache_directory
 from ...models import Model
 from ...models.customisation import has_customised_layers
 from ...models.loading import hash_weights
@@ -35,6 +32,8 @@ OPSET = 18
 NOISY_LOGGERS = ("torch", "onnx", "onnx_ir", "onnxruntime", "onnxscript")
 TOKENS_PER_CALL = 256
 """Short rows share a call, which reads the weights once. Larger calls overflow the CPU's cache."""
+
+_int8_files = ArrayCache("fast-copies", max_bytes=4 << 30)
 
 
 class Int8Network:
@@ -124,14 +123,15 @@ def _read_or_convert(model: Model, reads_tokens: bool) -> bytes:
     """
     if has_customised_layers(model.body):  # The name of the file does not identify their code.
         return _convert(model, reads_tokens)
-    path = get_cache_stem(model, reads_tokens=reads_tokens).with_suffix(".int8")
+    stem = get_cache_stem(model, reads_tokens=reads_tokens)
+    key = [stem.name.encode()]
     with ExitStack() as stack:
         with suppress(OSError, NotImplementedError):  # Some file systems have no locks.
-            stack.enter_context(FileLock(path.with_suffix(".lock")))
-        if (content := read_cache_file(path)) is None:
-            content = _convert(model, reads_tokens)
-            with suppress(OSError):
-                write_cache_file(path, content)
+            stack.enter_context(FileLock(stem.with_suffix(".lock")))
+        if (cached := _int8_files.read(key)) is not None:
+            return cached.tobytes()
+        content = _convert(model, reads_tokens)
+        _int8_files.write(key, np.frombuffer(content, np.uint8))
         return content
 
 

@@ -139,7 +139,7 @@ def test_int8_gives_the_same_result_on_more_threads_and_without_vnni(cnn, monkey
 @pytest.mark.thorough
 def test_a_model_is_converted_once_and_a_damaged_file_is_replaced(cnn, monkeypatch, capfd):
     FastCopy(cnn, "int8", Zero()).load()
-    path = int8.get_cache_stem(cnn, reads_tokens=False).with_suffix(".int8")
+    path = int8._int8_files._get_file([int8.get_cache_stem(cnn, reads_tokens=False).name.encode()])
     content = path.read_bytes()
     with monkeypatch.context() as patch:
         patch.delattr(int8, "_convert")
@@ -283,7 +283,7 @@ def test_a_conversion_hides_the_logs_of_its_libraries_but_not_those_of_the_calle
             logging.getLogger(name).error(name)
         raise RuntimeError("The export has failed.")
 
-    monkeypatch.setattr(int8, "read_cache_file", lambda _: None)
+    monkeypatch.setattr(int8._int8_files, "read", lambda _: None)
     monkeypatch.setattr(torch.onnx, "export", log_and_fail)
     with pytest.raises(RuntimeError, match="The export has failed"):
         int8.Int8Network(cnn, reads_tokens=False)
