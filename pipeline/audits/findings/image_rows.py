@@ -160,6 +160,16 @@ def attach_columns(
     return rows
 
 
+def project_embeddings(rows: pa.Table, direction_D: np.ndarray) -> np.ndarray:
+    """Return the product of each image's embedding with a direction, or NaN if it has none."""
+    score_n, start = np.full(len(rows), np.nan), 0
+    for chunk in rows["embedding"].chunks:
+        embeddings_nD = np.asarray(chunk.flatten(), np.float32).reshape(-1, len(direction_D))
+        score_n[start + np.flatnonzero(chunk.is_valid())] = embeddings_nD @ direction_D
+        start += len(chunk)
+    return score_n
+
+
 def format_image_ids(rows: pa.Table) -> pa.ChunkedArray:
     """Return the image ID of each row, which is its shard and key joined with a tab."""
     return pc.binary_join_element_wise(rows["shard"], rows["key"], "\t")

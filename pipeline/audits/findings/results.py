@@ -16,7 +16,7 @@ from ...errors import UsageError
 from ...studies.base import AggregationOptions
 from .base.paired_tests import count_hypothesis_tests
 from .concepts.judging import judge_concepts, select_concept_findings
-from .concepts.kinds import separate_contexts
+from .concepts.kinds import Context, Part, separate_contexts
 from .concepts.verdicts import Concept
 from .coverage import (
     describe_coverage,
@@ -98,12 +98,12 @@ class StoredFindings:
         return "\n".join([self.verdict, *sentences, *self.coverage])
 
     @property
-    def contexts(self) -> list[Concept]:
+    def contexts(self) -> list[Context]:
         """The test results for the whole background of each class."""
         return separate_contexts(self.concepts)[0]
 
     @property
-    def parts(self) -> list[Concept]:
+    def parts(self) -> list[Part]:
         """The concepts that are recurring regions of a class's images, not whole backgrounds."""
         return separate_contexts(self.concepts)[1]
 

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 from markupsafe import Markup
@@ -23,7 +22,7 @@ from ...core.storage import RunDir
 from ...core.system.credentials import redact_secrets
 from ...studies.base import AggregationOptions, StudySummary
 from ..evidence.statistics import AuditAggregate
-from ..findings.editing.tiles import decode_tile, encode_tile
+from ..findings.editing.tiles import encode_tile, join_tiles
 from ..findings.results import NOT_SEARCHED, StoredFindings
 from .charts import build_chart_data, build_tracker_charts, list_mistakes
 from .checks import Problem
@@ -244,6 +243,5 @@ def _build_tracker_samples(
     """Yield each statement that has pictures, with these side by side in a uint8 array."""
     illustrated = [statement for statement in statements if statement.images or statement.tiles]
     for statement in illustrated[:limit]:
-        tiles = [decode_tile(entry["source"]) for entry in _list_pictures(verdict, statement)]
-        if tiles:
-            yield {"key": statement.caption, "pictures": np.hstack(tiles), "text": statement.text}
+        if tiles := [entry["source"] for entry in _list_pictures(verdict, statement)]:
+            yield {"key": statement.caption, "pictures": join_tiles(tiles), "text": statement.text}

@@ -1,11 +1,12 @@
 """The two kinds of concept, a part of a class's images and its whole context, and their words."""
 
+from abc import abstractmethod
 from collections.abc import Sequence
 from functools import cached_property
 
 from ....analysis.statistics.intervals import estimate_proportion
 from ....core.components import compute_fingerprint
-from ..effects.paired import Effect
+from ..effects.paired import MIN_NORMALISED_EFFECT, Effect
 from ..effects.wording import Wording, format_log_odds, format_percent
 from ..rows import ID_DIGITS, ImageRecord
 from .verdicts import Concept
@@ -62,8 +63,43 @@ SCREENED_OUT = (
 )
 TOO_FAINT = "It changes predictions, but its effect on the log-odds is too faint to count."
 
+FEW_CLASSES_EXPLANATION = (
+    "The model has few classes, and must give one of them even to an image without any object, so "
+    "the faintest hint can decide. A region therefore counts only if it changes the log-odds by at "
+    f"least {MIN_NORMALISED_EFFECT:.0%} of the change that whole images of the class make."
+)
 
-class Part(Concept):
+
+class WordedConcept(Concept):
+    """A concept with the sentences that both kinds share."""
+
+    def describe(self, class_name: str) -> str:
+        """Describe the concept's test results in sentences, followed by their caveats."""
+        return " ".join([self.describe_tests(class_name), *self.list_caveats(class_name)])
+
+    @abstractmethod
+    def describe_tests(self, class_name: str) -> str:
+        """Say how common the concept is, whether it is the object, and what its tests show."""
+
+    def list_caveats(self, class_name: str) -> list[str]:
+        """List the caveats on the concept's tests, which apply to a model with few classes."""
+        caveats = []
+        if self.is_too_faint:
+            caveats.append(FEW_CLASSES_EXPLANATION)
+        if self.is_class_of_blank and "alone" in self.effects:
+            caveats.append(
+                f"A blank image is classified as {class_name}, so a region counts for that class "
+                "only if it alone gives higher log-odds than the blank image."
+            )
+        return caveats
+
+    @property
+    def _hint(self) -> str:
+        """The text " (<name>, model-labelled)" for use in sentences, or "" without a name."""
+        return f" ({self.name}, model-labelled)" if self.name else ""
+
+
+class Part(WordedConcept):
     """A kind of region that recurs in the images of a class, such as faces or grass."""
 
     @property
@@ -157,7 +193,7 @@ class Part(Concept):
         return [member for member, cells in enumerate(self.region.cells_by_image) if cells]
 
 
-class Context(Concept):
+class Context(WordedConcept):
     """The background of a class, which is tested by classifying images with the object hidden."""
 
     @property
@@ -222,7 +258,7 @@ class Context(Concept):
         return sorted(pair["image"] for pair in self.region.pairs if pair["hit"])
 
 
-def separate_contexts(concepts: Sequence[Concept]) -> tuple[list[Concept], list[Concept]]:
+def separate_contexts(concepts: Sequence[Concept]) -> tuple[list[Context], list[Part]]:
     """Split a list into the whole backgrounds of classes and the remaining concepts."""
     return (
         [concept for concept in concepts if isinstance(concept, Context)],

@@ -8,19 +8,19 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
-import torch
 from PIL import Image
 
 from ....analysis.statistics.intervals import estimate_mean
 from ..base.paired_tests import PairedShortcut
-from ..editing.cells import pool_to_cells, upsample_grid
-from ..editing.tiles import decode_tile
+from ..editing.cells import mark_cells, pool_to_cells
+from ..editing.tiles import join_tiles
 from ..effects.impact import Impact
 from ..effects.paired import (
     LOG_ODDS_DECIMALS,
     MIN_NORMALISED_EFFECT,
     Effect,
 )
+from ..image_rows import project_embeddings
 from ..row_views import ProfileRow, RegionRow
 from ..rows import (
     CELLS_PER_SIDE,
@@ -29,12 +29,6 @@ from ..rows import (
     ImageRecord,
 )
 from ..shortcut import Outcomes, Row
-
-FEW_CLASSES_EXPLANATION = (
-    "The model has few classes, and must give one of them even to an image without any object, so "
-    "the faintest hint can decide. A region therefore counts only if it changes the log-odds by at "
-    f"least {MIN_NORMALISED_EFFECT:.0%} of the change that whole images of the class make."
-)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -172,8 +166,7 @@ class Concept(PairedShortcut):
     @property
     def sheet(self) -> Image.Image | None:
         """One picture of the concept's most typical examples side by side, or None without any."""
-        tiles = list(map(decode_tile, self.pictures))
-        return Image.fromarray(np.hstack(tiles)) if tiles else None
+        return Image.fromarray(join_tiles(self.pictures)) if self.pictures else None
 
     @cached_property
     def images(self) -> list[Row]:
@@ -182,16 +175,18 @@ class Concept(PairedShortcut):
         For a background, these are the images that keep their class with the object hidden. The
         rows have the same keys as those of `Finding.images`.
         """
-        images: list[Row] = []
+        grid, images = self.region.grid, []
+        size = [CELLS_PER_SIDE * side for side in grid]
         for member in self._list_members():
-            region_hw = torch.zeros(self.region.grid)
-            region_hw.view(-1)[list(self.region.cells_by_image[member])] = 1
-            size = [CELLS_PER_SIDE * side for side in region_hw.shape]
+            region_HW = mark_cells(self.region.cells_by_image[member], grid, size)
             record = ImageRecord(*self.group["tried"][member])._asdict()
             images.append(
                 {name: record[name] for name in ("shard", "key", "label", "prediction")}
-                | {"dataset": self.row["dataset"], "without": None}
-                | {"cells": pool_to_cells(upsample_grid(region_hw, size))}
+                | {
+                    "dataset": self.row["dataset"],
+                    "without": None,
+                    "cells": pool_to_cells(region_HW),
+                }
             )
         return images
 
@@ -246,41 +241,12 @@ class Concept(PairedShortcut):
         The result is None unless the concept's class scores higher.
         """
         direction_D = np.array(ProfileRow.read(self.profile).direction, np.float32)
-        score_n, start = np.full(len(rows), np.nan), 0
-        for chunk in rows["embedding"].chunks:
-            embeddings_nD = np.asarray(chunk.flatten(), np.float32).reshape(-1, len(direction_D))
-            score_n[start + np.flatnonzero(chunk.is_valid())] = embeddings_nD @ direction_D
-            start += len(chunk)
+        score_n = project_embeddings(rows, direction_D)
         is_own_n = np.asarray(rows["label"]) == self.target
         if is_own_n.all() or not is_own_n.any():
             return None
         own, other = np.nanmedian(score_n[is_own_n]), np.nanmedian(score_n[~is_own_n])
         return score_n - (own + other) / 2 if own > other else None
-
-    def describe(self, class_name: str) -> str:
-        """Describe the concept's test results in sentences, followed by their caveats."""
-        return " ".join([self.describe_tests(class_name), *self.list_caveats(class_name)])
-
-    @abstractmethod
-    def describe_tests(self, class_name: str) -> str:
-        """Say how common the concept is, whether it is the object, and what its tests show."""
-
-    def list_caveats(self, class_name: str) -> list[str]:
-        """List the caveats on the concept's tests, which apply to a model with few classes."""
-        caveats = []
-        if self.is_too_faint:
-            caveats.append(FEW_CLASSES_EXPLANATION)
-        if self.is_class_of_blank and "alone" in self.effects:
-            caveats.append(
-                f"A blank image is classified as {class_name}, so a region counts for that class "
-                "only if it alone gives higher log-odds than the blank image."
-            )
-        return caveats
-
-    @property
-    def _hint(self) -> str:
-        """The text " (<name>, model-labelled)" for use in sentences, or "" without a name."""
-        return f" ({self.name}, model-labelled)" if self.name else ""
 
     @abstractmethod
     def _list_members(self) -> list[int]:

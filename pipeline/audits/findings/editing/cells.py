@@ -26,6 +26,13 @@ def upsample_grid(values_hw: Tensor, size: Sequence[int]) -> Tensor:
     return maps_11HW[0, 0].to(values_hw.dtype)
 
 
+def mark_cells(cells: Sequence[int], grid: Sequence[int], size: Sequence[int]) -> Tensor:
+    """Return the mask (H, W) of some cells of a grid, which are numbered in row-major order."""
+    selected_hw = torch.zeros(tuple(grid), dtype=torch.bool)
+    selected_hw.view(-1)[list(cells)] = True
+    return upsample_grid(selected_hw, size)
+
+
 def upsample_cells(cells_P: Any, size: Sequence[int]) -> np.ndarray:
     """Enlarge a flat, stored grid of coarse cells to a float32 map (H, W) of the given size."""
     cells = torch.tensor(np.asarray(cells_P, np.float32))

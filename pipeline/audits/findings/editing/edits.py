@@ -11,7 +11,7 @@ from torch import Tensor
 
 from ....inference.engine.device import to_device
 from ..annotations.locator import fill_from_surroundings
-from .cells import upsample_grid
+from .cells import mark_cells
 
 
 class AnnotatedImage(NamedTuple):
@@ -32,9 +32,7 @@ class AnnotatedImage(NamedTuple):
 
         `cut_object` leaves out the object. An image without annotations then has an empty mask.
         """
-        selected_hw = torch.zeros(tuple(grid), dtype=torch.bool)
-        selected_hw.view(-1)[list(cells)] = True
-        region_HW = upsample_grid(selected_hw, self.pixels_CHW.shape[1:])
+        region_HW = mark_cells(cells, grid, self.pixels_CHW.shape[1:])
         if not cut_object:
             return region_HW
         return region_HW & (False if self.object_HW is None else ~self.object_HW)

@@ -2,6 +2,7 @@
 
 import base64
 import io
+from collections.abc import Iterable
 
 import numpy as np
 import torch
@@ -28,3 +29,8 @@ def encode_tile(view: View, region_HW: Tensor | None = None) -> str:
 def decode_tile(uri: str) -> np.ndarray:
     """Return the uint8 pixels (H, W, 3) of a picture that is stored as a data URI."""
     return np.asarray(Image.open(io.BytesIO(base64.b64decode(uri.partition(",")[2]))))
+
+
+def join_tiles(uris: Iterable[str]) -> np.ndarray:
+    """Return the uint8 pixels of one or more stored pictures, side by side."""
+    return np.hstack([decode_tile(uri) for uri in uris])

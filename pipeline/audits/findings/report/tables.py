@@ -5,7 +5,7 @@ from itertools import chain
 from typing import Any
 
 from ....analysis.report.tables import Table, format_interval
-from ..concepts.kinds import CONTEXT_EXPLANATION
+from ..concepts.kinds import CONTEXT_EXPLANATION, WordedConcept
 from ..concepts.verdicts import Concept
 from ..cues.result import summarise_evidence_outside_boxes
 from ..effects.paired import TESTS, Effect
@@ -94,7 +94,7 @@ def describe_context_table(stored: StoredFindings) -> str:
     return " ".join([text, *list_caveats(stored, stored.contexts)])
 
 
-def list_caveats(stored: StoredFindings, concepts: Sequence[Concept]) -> list[str]:
+def list_caveats(stored: StoredFindings, concepts: Sequence[WordedConcept]) -> list[str]:
     """Return the distinct caveats on the tests of some concepts or contexts."""
     caveats = (concept.list_caveats(stored.quote_class(concept.target)) for concept in concepts)
     return list(dict.fromkeys(chain.from_iterable(caveats)))
