@@ -49,8 +49,8 @@ from ..inference.masking import Masking
 from ..inference.masking.donors import begin_masking
 from ..inference.masking.zero import Zero
 from ..inference.players import Players, View, build_blank_view
-from ..inference.players.png import decode_regions, encode_regions
 from ..inference.players.protocol import PlayersTraits
+from ..inference.players.regions import decode_regions, encode_regions
 from ..inference.players.segment_anything import SegmentAnything
 from ..models import Model
 from ..models.questions import YES_CLASS

@@ -3,7 +3,7 @@
 from ..attribution.methods.feature_layer import list_read_layers
 from ..data.classes.label_sets import OTHER_LABELS_MEMBER
 from ..errors import UnusableMethodError, UsageError
-from ..inference.masking.colour_use import list_colour_needs
+from ..inference.masking.pixel_masking import list_colour_needs
 from ..studies.base.work import Work
 from .boxes import check_boxes
 from .masks import check_masks

@@ -19,7 +19,7 @@ from pixel_quorum.data.summary import summarize_dataset
 from pixel_quorum.data.unpacked import Images
 from pixel_quorum.errors import UsageError
 from pixel_quorum.jobs.run import main as run_command
-from pixel_quorum.studies.base.work import fit_class_level
+from pixel_quorum.studies.base.work.class_level import fit_class_level
 from tests.support.files import encode, write_tar
 
 PNG = encode(Image.new("RGB", (8, 8), "red"), "PNG")

@@ -33,7 +33,8 @@ from pixel_quorum.models.transformers import TransformersModel
 from pixel_quorum.preflight.label_check import check_labels
 from pixel_quorum.reevaluation.checkpoint_model import match_baseline
 from pixel_quorum.runtime.config.shorthands import resolve_shorthand
-from pixel_quorum.studies.base.work import get_architecture_name, open_dataset_for_model
+from pixel_quorum.studies.base.work import open_dataset_for_model
+from pixel_quorum.studies.base.work.fingerprints import get_architecture_name
 from tests.audits.repair.test_weights import run_loading_code, save_random_layer
 
 pytestmark = pytest.mark.usefixtures("one_thread")

@@ -27,7 +27,8 @@ from pixel_quorum.models.image_processors import (
 from pixel_quorum.models.preprocessing import build_resize_config
 from pixel_quorum.models.transformers import TransformersModel
 from pixel_quorum.models.transformers_utils import build_default_preprocessing
-from pixel_quorum.studies.base.work import get_architecture_name, resolve_target
+from pixel_quorum.studies.base.work import resolve_target
+from pixel_quorum.studies.base.work.fingerprints import get_architecture_name
 from tests.support import small_transformers
 
 pytestmark = pytest.mark.usefixtures("one_thread")

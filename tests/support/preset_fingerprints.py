@@ -15,7 +15,7 @@ from pixel_quorum.data import get_dataset_fingerprint_settings
 from pixel_quorum.runtime.config import CONF_DIR
 from pixel_quorum.runtime.config.composition import load_preset
 from pixel_quorum.runtime.config.error_messages import read_experiment_jobs
-from pixel_quorum.studies.base.work import select_model_identity
+from pixel_quorum.studies.base.work.fingerprints import select_model_identity
 
 FINGERPRINTS_PATH = Path(__file__).parents[1] / "fixtures" / "preset_fingerprints.json"
 GROUPS = ("answer", "dataset", "masking", "methods", "metrics", "model", "players")

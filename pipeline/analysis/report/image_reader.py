@@ -20,8 +20,8 @@ from ...data.shards import Shards
 from ...errors import UsageError
 from ...inference.players import View
 from ...inference.players.model_input import read_model_input
-from ...inference.players.png import decode_regions
 from ...inference.players.protocol import PlayersTraits
+from ...inference.players.regions import decode_regions
 from ...models import ImagePreprocessor
 from . import encoding
 

@@ -55,7 +55,6 @@ class FullGrad(HeatMap):
                     "fullgrad: The method reads the feature maps of a convolutional network, but "
                     f"{model.name} computes tokens. Choose libra_fullgrad_plus or chefer."
                 )
-            # The classifier's contribution (B, K) has no spatial positions, so it is skipped.
             if contribution_BDhw.ndim == 4:
                 map_Bhw = normalise_magnitudes(contribution_BDhw).sum(1)
                 heat_BHW = heat_BHW + upsample_maps(model, map_Bhw)

@@ -74,10 +74,7 @@ def return_logits(model: Model, network: nn.Module) -> Iterator[None]:
             logits = recorder.collect_logits(activated.numel() // width)
         else:
             logits = reduce(lambda value, step: step(value), steps, activated)
-        logits = logits.reshape(activated.shape)
-        if not any(leaf is activated for leaf in tree_leaves(output)):
-            return logits
-        return tree_map_only(Tensor, lambda leaf: logits if leaf is activated else leaf, output)
+        return _replace_tensor(output, activated, logits.reshape(activated.shape))
 
     with (
         network.register_forward_pre_hook(begin),
@@ -91,9 +88,13 @@ def convert_logits(model: Model, step: OutputStep, network: nn.Module) -> Remova
 
     def convert(_: nn.Module, inputs: Any, output: Any) -> Any:
         given = output if isinstance(output, Tensor) else get_steps(model)[0](output)
-        logits = step(given)
-        if not any(leaf is given for leaf in tree_leaves(output)):
-            return logits
-        return tree_map_only(Tensor, lambda leaf: logits if leaf is given else leaf, output)
+        return _replace_tensor(output, given, step(given))
 
     return network.register_forward_hook(convert)
+
+
+def _replace_tensor(output: Any, old: Tensor, new: Tensor) -> Any:
+    """Put `new` in the place of `old` in a network's output, or return it if `old` is not there."""
+    if not any(leaf is old for leaf in tree_leaves(output)):
+        return new
+    return tree_map_only(Tensor, lambda leaf: new if leaf is old else leaf, output)

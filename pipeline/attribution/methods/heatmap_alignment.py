@@ -34,7 +34,8 @@ def align_heatmap(name: str, heat_HW: Tensor, view: View, covers: Coverage) -> H
     if sample.exif is None and heat_HW.shape == read_image_size(
         sample.encoded, channels=n_channels
     ):
-        turned_HW = orient_label_map(_number_pixels(heat_HW).numpy(), sample.encoded)
+        number_HW = torch.arange(heat_HW.numel()).view_as(heat_HW)
+        turned_HW = orient_label_map(number_HW.numpy(), sample.encoded)
         upright_HW = _take_pixels(heat_HW, torch.from_numpy(turned_HW))
 
     has_image_size = upright_HW.shape == image_hw
@@ -118,10 +119,6 @@ def _have_same_aspect(size: Sequence[int], other: Sequence[int]) -> bool:
 
 def _fits_into(size: Sequence[int], other: Sequence[int]) -> bool:
     return size[0] <= other[0] and size[1] <= other[1]
-
-
-def _number_pixels(heat_HW: Tensor) -> Tensor:
-    return torch.arange(heat_HW.numel()).view_as(heat_HW)
 
 
 def _take_pixels(heat_HW: Tensor, index_HW: Tensor) -> Tensor:

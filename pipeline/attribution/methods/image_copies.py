@@ -14,7 +14,7 @@ from torch import Tensor
 
 from ...inference.engine import ForwardCounter
 from ...inference.engine.device import to_device, to_host
-from ...inference.masking import WholeImageProgram, count_image_tokens
+from ...inference.masking import WholeImageProgram
 from ...models import Model
 
 ROWS_PER_REQUEST = 64
@@ -70,7 +70,7 @@ def select_target_outputs(
     return outputs_BK.gather(1, targets_B1)[:, 0]
 
 
-class TargetOutputProgram(ABC):
+class TargetOutputProgram(WholeImageProgram, ABC):
     """The base class of engine programs that answer each image copy with the target's output.
 
     A subclass is a frozen dataclass that implements `build_images`.
@@ -81,10 +81,6 @@ class TargetOutputProgram(ABC):
     @abstractmethod
     def build_images(self, model: Model, piece: Any) -> Tensor:
         """Build the normalised, modified copies (B, C, H, W) of one image on the model's device."""
-
-    def lengths(self, model: Model, rows: Any) -> int:
-        """Return the number of tokens of a whole image, which is the size of every row."""
-        return count_image_tokens(model)
 
     def launch(self, model: Model, pieces: list[Any], count_forwards: ForwardCounter) -> Tensor:
         """Run one forward pass per row, and return the target's outputs (B,) on the host."""

@@ -64,15 +64,16 @@ def sample_weighted_coalitions(
     Coalitions of the other sizes are sampled in proportion to their weight, each together with its
     complement (Covert & Lee, AISTATS 2021).
     """
+    smaller_sizes = range(1, n_players // 2 + 1)  # Of the two sides of a split.
     # The total weight of the coalitions of a size and of their complements.
     weight_by_size = {
         size: (1 if 2 * size == n_players else 2) / (size * (n_players - size))
-        for size in list_smaller_sizes(n_players)
+        for size in smaller_sizes
     }
     coalitions: list[Tensor] = []
     weights: list[Tensor] = []
     budget = forwards
-    for size in list_smaller_sizes(n_players):
+    for size in smaller_sizes:
         paired_sizes = [size] if 2 * size == n_players else [size, n_players - size]
         count = len(paired_sizes) * comb(n_players, size)
         # Enumerate a size only if its proportional part of the budget covers all its coalitions.
@@ -87,11 +88,6 @@ def sample_weighted_coalitions(
         coalitions += [sampled_PN, ~sampled_PN]
         weights += [weight_P, weight_P]
     return torch.cat(coalitions), torch.cat(weights)
-
-
-def list_smaller_sizes(n_players: int) -> range:
-    """List the possible sizes of the smaller side when the players are split in two."""
-    return range(1, n_players // 2 + 1)
 
 
 def enumerate_coalitions(n_players: int, size: int) -> Tensor:

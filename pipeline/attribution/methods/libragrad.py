@@ -60,13 +60,14 @@ class LibraGrad(HeatMap, place="libragrad"):
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Return the wrapped method's heatmap (H, W), computed with the backward pass of `rule`."""
-        coroutine = self.method.heat(image_CHW, target)
-        return (yield from map_requests(coroutine, self._balance_request))
 
-    def _balance_request(self, request: Request) -> Request:
-        """Return the same request with a program that uses balanced gradients."""
-        program = _BalancedProgram(request.program, self.rule, self.conv_gamma, self.linear_gamma)
-        return Request(program, request.rows)
+        def balance(request: Request) -> Request:
+            program = _BalancedProgram(
+                request.program, self.rule, self.conv_gamma, self.linear_gamma
+            )
+            return Request(program, request.rows)
+
+        return (yield from map_requests(self.method.heat(image_CHW, target), balance))
 
 
 @dataclass(frozen=True)

@@ -3,9 +3,8 @@
 In tensor names, S counts the vertical and T the horizontal positions of the window.
 """
 
-from collections.abc import Generator
 from dataclasses import dataclass, field
-from typing import Any, ClassVar
+from typing import ClassVar
 
 import torch
 from torch import Tensor
@@ -61,13 +60,6 @@ class Occlusion(HeatMap, place="occlusion"):
                 "{_target_: pixel_quorum.inference.masking.zero.Zero}."
             )
 
-    def most_forwards(self, n_players: int) -> int:
-        """Return the largest number of forward passes, which is the limit `forwards`.
-
-        The real number depends on the image's size.
-        """
-        return self.forwards
-
     def explain(self, game: Game) -> MethodCoroutine:
         """Rank the players by the heatmap, and report the real number of forward passes."""
         assert game.view is not None and game.regions_HW is not None
@@ -95,7 +87,10 @@ class Occlusion(HeatMap, place="occlusion"):
             )
         rows_SH = self.build_window_masks(height).double()
         columns_TW = self.build_window_masks(width).double()
-        outputs = yield from self._evaluate_copies(image_CHW, target, n_forwards)
+        parts = []
+        for copies in split_into_requests(image_CHW, target, n_forwards):
+            parts.append((yield Request(OcclusionProgram(self), copies)))
+        outputs = torch.cat(parts).double()  # The whole image comes first, and then each window.
         drop_ST = (outputs[0] - outputs[1:]).view(len(rows_SH), len(columns_TW))
         n_windows_HW = rows_SH.sum(0)[:, None] * columns_TW.sum(0)
         return (rows_SH.T @ drop_ST @ columns_TW / n_windows_HW).float()
@@ -110,15 +105,6 @@ class Occlusion(HeatMap, place="occlusion"):
         """Count one forward pass for the whole image and one for each window."""
         _, height, width = image_CHW.shape
         return 1 + len(self.build_window_masks(height)) * len(self.build_window_masks(width))
-
-    def _evaluate_copies(
-        self, image_CHW: Tensor, target: int, n_copies: int
-    ) -> Generator[Request, Any, Tensor]:
-        """Return the target's float64 output for the whole image and then for each window."""
-        outputs = []
-        for copies in split_into_requests(image_CHW, target, n_copies):
-            outputs.append((yield Request(OcclusionProgram(self), copies)))
-        return torch.cat(outputs).double()
 
 
 @dataclass(frozen=True)

@@ -17,6 +17,7 @@ from ...inference.engine import ForwardCounter, ObjectRows, Request
 from ...inference.engine.device import to_device, to_host
 from ...inference.game import Game
 from ...inference.masking import WholeImageProgram
+from ...inference.masking.batch_budget import stack_on_device
 from ...inference.masking.zero import Zero
 from ...models import Model
 from .base import MethodCoroutine, use_for_all_objectives
@@ -123,9 +124,8 @@ class FeatureMapProgram(WholeImageProgram):
         self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
     ) -> Tensor:
         """Compute the feature maps (B, D, h, w) of all requested images, returned on the host."""
-        images = [to_device(image_CHW, model.device) for piece in pieces for image_CHW in piece]
-        maps_BDhw = compute_feature_maps(model, torch.stack(images).to(model.dtype))
-        count_forwards(len(images))
+        maps_BDhw = compute_feature_maps(model, stack_on_device(model, pieces).to(model.dtype))
+        count_forwards(len(maps_BDhw))
         return to_host(maps_BDhw.float())
 
 

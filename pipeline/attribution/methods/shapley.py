@@ -21,6 +21,7 @@ from torch import Tensor
 from ...core.components.limits import at_least, setting
 from ...errors import UsageError
 from ...inference.game import Coalitions, Game, Read
+from ...inference.players import build_prefix_coalitions
 from .base import MethodCoroutine, ScoringMethod
 from .sampling import build_explanation
 
@@ -122,8 +123,8 @@ class ShapleyPermutation(ScoringMethod):
             drawn_N = torch.from_numpy(rng.permutation(n_players))
             orders = [drawn_N, drawn_N.flip(0)] if self.antithetic else [drawn_N]
             if n_players > 1:
-                prefixes_CN = torch.cat([build_proper_prefixes(order_N) for order_N in orders])
-                outputs = yield Coalitions(prefixes_CN)
+                prefixes = [build_prefix_coalitions(x[:-1].tolist(), n_players) for x in orders]
+                outputs = yield Coalitions(torch.cat(prefixes))
                 values_C = outputs.reading(self.read)
             else:  # With one player, there is no coalition between the empty and the full one.
                 values_C = torch.zeros(0, dtype=torch.float64)
@@ -186,8 +187,3 @@ def sample_coalitions_of_others(n_players: int, size: int, rng: np.random.Genera
     np.fill_diagonal(keys_NN, np.inf)
     threshold_N = np.partition(keys_NN, size, axis=1)[:, size]
     return torch.from_numpy(keys_NN < threshold_N[:, None])
-
-
-def build_proper_prefixes(order_N: Tensor) -> Tensor:
-    """Build the coalitions of the first 1, 2, ..., N - 1 players of an order."""
-    return order_N.argsort() < torch.arange(1, len(order_N))[:, None]

@@ -18,7 +18,7 @@ from ...errors import UsageError
 from ...inference.game import Game, Objective, VariantGameQuery
 from ...inference.masking import Masking
 from ...inference.players import compute_area_fractions
-from ...inference.players.png import encode_regions
+from ...inference.players.regions import encode_regions
 from ..methods import Attribution
 from .curve_metric import CurveMetric
 from .curve_sampling import CurveSample

@@ -11,7 +11,6 @@ from ...inference.game import Game, Query
 from ..scores import SetFunction, SetValues, get_curve_heights
 from .backward import Backward, require_backward
 from .base import SearchResult, Stop
-from .candidates import argmax_with_ties, build_candidate_sets
 from .exchange import swap_neighbours
 from .walk import Walk
 
@@ -68,7 +67,11 @@ class Core(Component, place="search"):
         all_players_N = np.ones(game.n_players, dtype=bool)
         order, path = yield from self.behind.order_players(all_players_N, ~all_players_N, value)
         core_size = self._get_core_size(game.n_players)
-        core_order, core_path = yield from order_greedily(order[:core_size], game.n_players, value)
+        core, greedy = np.sort(order[:core_size]), Walk(value, game, Stop(budget=core_size))
+        while not greedy.done:
+            yield from greedy.pick(core[~greedy.picked_N[core]])
+        assert greedy.path is not None
+        core_order, core_path = greedy.order, greedy.path.rows
         greedy_total = get_curve_heights(value, core_path).sum()
         backward_total = get_curve_heights(value, path[:core_size]).sum()
         is_greedy_better = bool(greedy_total > backward_total + value.tie)
@@ -98,21 +101,3 @@ class Core(Component, place="search"):
     def _get_core_size(self, n_players: int) -> int:
         """Return the number of players in the core, which is at least 1."""
         return max(1, round(self.share * n_players))
-
-
-def order_greedily(
-    players: list[int], n_players: int, set_function: SetFunction
-) -> Generator[Query, Any, tuple[list[int], list[SetValues]]]:
-    """Order `players` greedily from the empty set, and also return the score after each pick."""
-    picked_N = np.zeros(n_players, dtype=bool)
-    order: list[int] = []
-    path: list[SetValues] = []
-    remaining = np.sort(players)
-    while len(remaining):
-        values = yield from set_function(build_candidate_sets(picked_N, remaining))
-        best = argmax_with_ties(values.value_C, set_function.tie)
-        order.append(int(remaining[best]))
-        path.append(values[best : best + 1])
-        picked_N[order[-1]] = True
-        remaining = np.delete(remaining, best)
-    return order, path

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 import numpy as np
 import torch
 
+from ...inference.fast_copies.copies import ReducedPrecisionQuery
 from ...inference.game import Coalitions, Outputs, Query
-from ...inference.game.reduced_precision import ReducedPrecisionQuery
 
 type SearchCoroutine[Result] = Generator[Query | PairedFillQuery, Any, Result]
 """A coroutine that yields queries about the game of one image, and returns a result."""

@@ -25,8 +25,8 @@ from ...inference.game.session import EngineCoroutine, ImageSession
 from ...inference.masking import Masking, count_image_tokens
 from ...inference.masking.donors import begin_masking
 from ...inference.players import Players, View, build_blank_view
-from ...inference.players.png import encode_regions
 from ...inference.players.protocol import PlayersTraits
+from ...inference.players.regions import encode_regions
 from ...studies.base.work import KnownRows, RequestedRows, Row, Work
 from ...studies.base.work.draws import Draw
 from .fills import Fills, read_visible

@@ -157,6 +157,12 @@ class _StepInput:
             },
         }
 
+    @property
+    def for_profiles(self) -> dict[str, Any]:
+        """The constructor arguments for a step that names concepts or backgrounds."""
+        values = {name: self.file[name] for name in ("source", "image_text_model")}
+        return self.for_concepts | values | {"run": self.run}
+
     def build_loader(self) -> TrialImageLoader:
         """Build the loader of the images that test suspected marks, tints and patterns."""
         return TrialImageLoader(EvidenceWork(**self.for_images), self.pool)
@@ -174,17 +180,6 @@ def _build_detection(step: _StepInput) -> StepWork:
     return DetectionWork(**step.common, detector=step.file["detector"], phrases=phrases)
 
 
-def _build_profiles(step: _StepInput, editor_type: type[ConceptEditor]) -> StepWork:
-    """Build the worker object that names concepts or backgrounds, and tests them on real errors."""
-    return ProfileWork(
-        **step.for_concepts,
-        run=step.run,
-        source=step.file["source"],
-        image_text_model=step.file["image_text_model"],
-        editor_type=editor_type,
-    )
-
-
 _BUILDERS: dict[str, Callable[[_StepInput], StepWork]] = {
     "evidence": lambda step: EvidenceWork(**step.common),
     "survey": lambda step: EvidenceWork(**step.common),
@@ -199,8 +194,8 @@ _BUILDERS: dict[str, Callable[[_StepInput], StepWork]] = {
     "object_concepts": lambda step: PostponedTestWork(
         **step.for_concepts, run=step.run, source=step.file["source"]
     ),
-    "context_profiles": lambda step: _build_profiles(step, ContextEditor),
-    "concept_profiles": lambda step: _build_profiles(step, ConceptEditor),
+    "context_profiles": lambda step: ProfileWork(**step.for_profiles, editor_type=ContextEditor),
+    "concept_profiles": lambda step: ProfileWork(**step.for_profiles, editor_type=ConceptEditor),
     "trials": lambda step: TrialWork(**step.for_groups, image_loader=step.build_loader()),
     "screenings": lambda step: TrialWork(
         **step.for_groups, image_loader=step.build_loader(), only_screens=True

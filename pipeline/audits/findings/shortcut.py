@@ -9,8 +9,13 @@ from typing import Any, ClassVar
 import numpy as np
 import pyarrow as pa
 
-from .effects.impact import Impact, build_impact_columns
-from .effects.stress import Stress, build_stress_columns, estimate_stress
+from .effects.stress import (
+    Impact,
+    Stress,
+    build_impact_columns,
+    build_stress_columns,
+    estimate_stress,
+)
 from .effects.wording import Wording, describe_impact, describe_stress
 from .row_views import ShortcutRow
 from .rows import Group, ImageRecord

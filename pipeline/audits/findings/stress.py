@@ -120,9 +120,12 @@ class StressWork(GroupWork):
                 examination = yield from editor.examine(probe, test, trio, record.label)
                 outcomes.append({"test": test, **examination.outcome})
                 _, pair, predictions = examination
-                if pair and test in DIRECTIONS and _shows_reliance(record, predictions):
+                if pair is None or test not in DIRECTIONS:
+                    continue
+                edited, control = predictions
+                if record.prediction == control == record.label != edited:
                     n_flips[test] += 1
-                    is_clear = test == "removed" or predictions[0] == probe.target
+                    is_clear = test == "removed" or edited == probe.target
                     if is_clear and test not in examples:
                         sides = (probe.clip(side) for side in (trio.image.pixels_CHW, *pair))
                         examples[test] = StressRow(
@@ -131,9 +134,3 @@ class StressWork(GroupWork):
                         )
         example = examples[max(examples, key=n_flips.__getitem__)] if examples else StressRow()
         return [replace(example, outcomes=outcomes).to_columns() | probe.budgeted_cost]
-
-
-def _shows_reliance(record: ImageRecord, predictions: Sequence[int]) -> bool:
-    """Check whether an image and its control are classified correctly, but its edit is not."""
-    edited, control = predictions
-    return record.prediction == control == record.label != edited

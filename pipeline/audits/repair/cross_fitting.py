@@ -14,8 +14,8 @@ import torch
 from torch import Tensor
 
 from .features import ImageFeatures
-from .folds import N_FOLDS
 from .layer import Layer
+from .plan import N_FOLDS
 
 Scores = Mapping[tuple[Any, ...], Tensor]
 """What a layer achieves on held-out images, by name. The last axis counts images or pairs."""

@@ -33,8 +33,7 @@ from ..verdict.audited_data import inherit_reading, is_written_by_api
 from .balanced_fit import BalancedSearch
 from .cross_fitting import CrossFit
 from .features import ImageFeatures
-from .folds import N_FOLDS
-from .plan import FIELD_SHARD_PREFIX
+from .plan import FIELD_SHARD_PREFIX, N_FOLDS
 from .rows import REPAIR
 from .source import FindingsSource, compute_step
 

@@ -16,8 +16,7 @@ from ..verdict.results import Verdict
 from .cross_fitting import CrossFit
 from .features import ImageFeatures
 from .groups import MIN_GROUP_IMAGES, Grouping
-from .rates import compare_groups, compare_rates
-from .result import Measurement, Topic
+from .result import Measurement, Topic, compare_groups, compare_rates
 
 MAX_GROUP_OVERLAP = 0.8
 """A group is not listed if its intersection over union with an earlier group exceeds this."""

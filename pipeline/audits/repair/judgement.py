@@ -9,12 +9,12 @@ from ..verdict.thresholds import round_probability
 from .balanced_fit import BIASES
 from .cross_fitting import CrossFit
 from .features import ImageFeatures
-from .folds import NO_FOLD
 from .gains import CLASSES, AccuracyComparison
 from .groups import Grouping
 from .guard import Decision, decide
 from .measure import ShortcutComparison
 from .options import RepairTolerance
+from .plan import NO_FOLD
 from .result import RepairResult
 
 

@@ -13,8 +13,7 @@ from ..findings.effects.paired import MIN_PAIRS
 from ..findings.results import AnyFinding, StoredFindings
 from .cross_fitting import CrossFit
 from .features import ImageFeatures, PairFeatures
-from .rates import compare_rates
-from .result import Example, Measurement, Topic
+from .result import Example, Measurement, Topic, compare_rates
 
 CHANGE_RANGE = (-2.0, 2.0)
 """The possible changes of an effect, which is itself a difference of two rates."""

@@ -1,18 +1,19 @@
-"""Choose the images of a repair, and decide which pairs are built from each."""
+"""Choose the images of a repair, their folds, and the pairs that are built from each."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import cycle
 from typing import Any, NamedTuple
 
-from ...analysis.statistics.units import Units, iter_image_names
+import numpy as np
+
+from ...analysis.statistics.units import Units, assign_folds, iter_image_names
 from ...errors import UsageError
 from ..findings.image_rows import MAX_SAMPLED_IMAGES, mark_sampled
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.rows import ImageRecord
 from ..findings.sampling import draw_sort_keys, has_context, select_independent
 from ..verdict.results import Verdict
-from .folds import N_FOLDS, NO_FOLD, divide_into_folds
 from .groups import Grouping
 from .options import RepairOptions
 
@@ -29,6 +30,10 @@ The fit hides pixels under black or under other surroundings, and the test hides
 colour. A cue is fitted at full strength, and tested at 80% (`faint`). The full strength decides
 only if the original model ignores the faint cue.
 """
+
+N_FOLDS = 4
+NO_FOLD = -1
+"""The fold of an image that every fit uses, and that therefore measures nothing."""
 
 
 class Edit(NamedTuple):
@@ -213,3 +218,33 @@ def _iter_edits(
     for number, (member, donor, host) in enumerate(triples):
         # The intervals need independent pairs, so no donor serves two tests.
         yield member, Edit(finding.id, number < min(n_tests, len(donors)), donor, host)
+
+
+def divide_into_folds(
+    images: Sequence[ImageRecord], units: Units, seen_by_all: Collection[ImageRecord]
+) -> dict[ImageRecord, int]:
+    """Deal the units to the folds in turn. The units of `seen_by_all` get `NO_FOLD`."""
+    first_by_content: dict[str, ImageRecord] = {}
+    # Equal files share a fold even if the search for copies is switched off.
+    firsts = [
+        first_by_content.setdefault(image.content.split()[0], image)
+        for image in (*images, *seen_by_all)
+    ]
+    unit_n, seen_units = np.split(units.number_images(firsts), [len(images)])
+    is_free_n = ~np.isin(unit_n, seen_units)
+    fold_n = np.full(len(images), NO_FOLD)
+    fold_n[is_free_n] = assign_folds(unit_n[is_free_n], N_FOLDS)
+    return dict(zip(images, fold_n.tolist(), strict=True))
+
+
+def describe_folds(units: Units, n_unjudged: int) -> list[str]:
+    """Return sentences on what the cross-validation leaves out, and on what it keeps together."""
+    sentences = []
+    if n_unjudged:
+        sentences.append(
+            f"The figures leave out the {n_unjudged} images from which a cue was estimated, or "
+            "that share a subject with them, so they can differ from those of the verdict."
+        )
+    if units.subjects:
+        sentences.append("Each identity was judged by a layer that has not seen it.")
+    return sentences

@@ -34,7 +34,6 @@ from .cross_fitting import LayerSearch, cross_fit
 from .export import export_training_images
 from .features import ImageFeatures
 from .field import FieldImages, describe_learning_curve
-from .folds import NO_FOLD, describe_folds
 from .gains import CLASSES
 from .groups import MIN_GROUP_IMAGES, Grouping, list_groupings
 from .guard import UNKNOWN_SUBJECTS, check_unit_count
@@ -42,7 +41,9 @@ from .invariant_fit import InvariantSearch
 from .judgement import Judgement, record_decision
 from .options import RepairOptions
 from .plan import (
+    NO_FOLD,
     PlannedImage,
+    describe_folds,
     get_class,
     has_label,
     is_from_field,

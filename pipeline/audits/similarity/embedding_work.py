@@ -16,11 +16,11 @@ from ...data import Sample, SampleRef
 from ...inference.engine import ForwardCounter, ObjectRows, Request
 from ...inference.engine.device import to_host
 from ...inference.game.session import EngineCoroutine
+from ...inference.masking.batch_budget import stack_on_device
 from ...models import Model
 from ...studies.base.work import Row, Work
-from ...studies.base.work.forward import SmallBatchProgram, stack_on_device
-from ..findings.networks.features import DEFAULT_ENCODER, load_encoder
-from ..findings.networks.helper_networks import count_input_tokens
+from ...studies.base.work.forward import SmallBatchProgram
+from ..findings.networks.features import DEFAULT_ENCODER, count_input_tokens, load_encoder
 from .rows import SIMILARITY
 
 EMBEDDING_SIDE_PIXELS = 112

@@ -134,7 +134,10 @@ def import_predictions(
         if is_open and outputs.logits_NK is None and classes.names:
             _check_surplus_classes(label_m, prediction_m, classes.names, outputs.class_names)
     images = None if len(match.images) == len(rows.selected) else match.images
-    reading = _state_reading(outputs, class_match.names)
+    numbering = join_examples(f"{output} = {name}" for output, name in enumerate(class_match.names))
+    reading = (
+        f"The table is read with {outputs.reading}. Its classes are {numbering or 'the labels'}."
+    )
     return ImportedPredictions(model, images, match.missing, reading, warnings)
 
 
@@ -170,12 +173,6 @@ def _report_contradiction(
     if not outputs.class_names:
         advice += " If their order is not that of the data, list it in dataset.class_names=<file>."
     raise UsageError(f"model: {outputs.contradiction} {advice}")
-
-
-def _state_reading(outputs: Outputs, output_names: Sequence[str]) -> str:
-    numbering = join_examples(f"{output} = {name}" for output, name in enumerate(output_names))
-    classes = f"Its classes are {numbering}." if numbering else "Its classes are the labels."
-    return f"The table is read with {outputs.reading}. {classes}"
 
 
 def _check_labels_are_no_predictions(data: Shards, path: Path, table: PredictionColumns) -> None:

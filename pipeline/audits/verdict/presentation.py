@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-import pyarrow as pa
 import pyarrow.compute as pc
 from markupsafe import Markup
 
@@ -55,8 +54,10 @@ def load_verdict(summaries: Sequence[StudySummary], options: AggregationOptions)
     """Build the verdict from a run's findings, or else from its audit, if that has one model."""
     by_type = {type(summary.results): summary for summary in summaries}
     search, audit = by_type.get(StoredFindings), by_type.get(AuditAggregate)
-    if search and audit and not _share_a_model(search.results.evidence, audit.results.rows):
-        search = None
+    if search and audit:
+        searched = set(pc.unique(search.results.evidence["weights"]).to_pylist())
+        if not searched.issubset(pc.unique(audit.results.rows["weights"]).to_pylist()):
+            search = None
     if search and len(search.results.evidence):
         stored = search.results
         n_failed = count_failed_images(search.run, stored)
@@ -69,12 +70,6 @@ def load_verdict(summaries: Sequence[StudySummary], options: AggregationOptions)
     reason = search.results.verdict if search else NOT_SEARCHED
     stored = StoredFindings.from_predictions(audit.run, rows, options.plugins, reason)
     return build_verdict(audit.run.out, rows, stored, options, len(audit.results.rows) - len(rows))
-
-
-def _share_a_model(search_rows: pa.Table, audit_rows: pa.Table) -> bool:
-    """Return False if the shortcut search and the audit were computed with different weights."""
-    searched = pc.unique(search_rows["weights"]).to_pylist()
-    return set(searched) <= set(pc.unique(audit_rows["weights"]).to_pylist())
 
 
 def summarize_verdict(verdict: Verdict, run: RunDir, *, has_gallery: bool) -> StudySummary:

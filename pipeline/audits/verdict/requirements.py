@@ -72,13 +72,3 @@ def _read_minimum(scope: str, subject: str | None, metric: Any, value: Any) -> M
             f"{setting}={value}: The minimum must be at least 0 and below 1, such as 0.9 for 90%."
         )
     return Minimum(setting=setting, scope=scope, subject=subject, metric=metric, value=value)
-
-
-def check_required_names(requirements: Requirements, known_checks: Sequence[str]) -> None:
-    """Raise UsageError if `require.checks` names a check that does not exist."""
-    for name in requirements.checks:
-        if name not in known_checks:
-            raise UsageError(
-                f"require.checks: There is no check {name}. The checks are "
-                f"{', '.join(known_checks)}."
-            )

@@ -41,7 +41,7 @@ from .decision import build_checks
 from .failure_groups import MIN_GROUP_MISTAKES
 from .remedies import forecast_probe
 from .requested_images import count_required_classes, save_requested_images
-from .requirements import check_required_names, read_requirements
+from .requirements import read_requirements
 from .results import Verdict, build_verdict, count_failed_images
 
 MAX_IMAGES_BEFORE_VERDICT = 2000
@@ -91,7 +91,12 @@ def build_table_work(settings: Mapping[str, Any], model: TableModel) -> Work:
 def check_gate_settings(settings: Mapping[str, Any]) -> None:
     """Raise UsageError if a plugin's check cannot be loaded, or if a requirement is invalid."""
     checks = build_checks(settings["checks"], settings["plugins"])
-    check_required_names(read_requirements(settings["require"]), [check.name for check in checks])
+    known = [check.name for check in checks]
+    for name in read_requirements(settings["require"]).checks:
+        if name not in known:
+            raise UsageError(
+                f"require.checks: There is no check {name}. The checks are {', '.join(known)}."
+            )
 
 
 def record_subjects(settings: Mapping[str, Any]) -> Identities:

@@ -100,13 +100,9 @@ def _format_checks(verdict: Verdict) -> list[str]:
     if untested:
         more = " The report lists every untested background." if untested[1:] else ""
         lines.append(wrap_text(untested[0] + more))
-    if ids := _format_finding_ids(verdict):
+    if ids := [finding.id for finding in verdict.findings]:
+        more = f" and {len(ids) - MAX_FINDING_IDS} more" if ids[MAX_FINDING_IDS:] else ""
+        lines.append(wrap_text(f"Findings: {', '.join(ids[:MAX_FINDING_IDS])}{more}."))
         has_context = any(finding.kind == "context" for finding in verdict.findings)
-        lines += [*ids, FINDING_LEGEND + (" A context is a background." if has_context else "")]
+        lines.append(FINDING_LEGEND + (" A context is a background." if has_context else ""))
     return lines
-
-
-def _format_finding_ids(verdict: Verdict) -> list[str]:
-    ids = [finding.id for finding in verdict.findings]
-    more = f" and {len(ids) - MAX_FINDING_IDS} more" if ids[MAX_FINDING_IDS:] else ""
-    return [wrap_text(f"Findings: {', '.join(ids[:MAX_FINDING_IDS])}{more}.")] if ids else []

@@ -14,8 +14,8 @@ from ...core.components import build_component
 from ...core.storage import RunDir
 from ...errors import UsageError
 from ...inference.players import build_blank_view
-from ...inference.players.png import decode_regions
 from ...inference.players.protocol import PlayersTraits
+from ...inference.players.regions import decode_regions
 
 
 @dataclass

@@ -9,8 +9,7 @@ import torch
 from torch import Tensor
 from torchvision.ops import box_iou
 
-from ...core.components import limits
-from ...core.components.limits import at_least, between, setting
+from ...core.components.limits import Component, at_least, between, setting
 from ...errors import UsageError
 from ...models import Model
 from ...models.tasks.detectors import BoxQuestion, Proposals, split_prompt
@@ -19,7 +18,7 @@ from .base import AnswerInput, AnswerTarget
 
 
 @dataclass(frozen=True, kw_only=True)
-class Box:
+class Box(Component, place="answer"):
     """Selects the box to explain.
 
     The setting `target` chooses among all detections, the detections of one class, or the labelled
@@ -53,7 +52,7 @@ class Box:
     members: ClassVar[tuple[str, ...]] = ("json",)
 
     def __post_init__(self):
-        limits.check_limits(self, "answer")
+        super().__post_init__()
         if self.at is None:
             return
         object.__setattr__(self, "at", tuple(self.at))  # A list would make the object unhashable.

@@ -6,8 +6,7 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from ...core.components import limits
-from ...core.components.limits import at_least, setting
+from ...core.components.limits import Component, at_least, setting
 from ...data.encoding import encode_png
 from ...errors import UsageError
 from ...models import Model
@@ -21,7 +20,7 @@ BACKGROUND_NAMES = ("background", "__background__", "unlabeled", "unlabelled", "
 
 
 @dataclass(frozen=True, kw_only=True)
-class Mask:
+class Mask(Component, place="answer"):
     """Selects the region to explain, which consists of all pixels of one class.
 
     If the setting `target` names a class, the region is the pixels that the model assigns to that
@@ -43,9 +42,6 @@ class Mask:
 
     version: ClassVar[int] = 1
     kind: ClassVar[str] = "mask"
-
-    def __post_init__(self):
-        limits.check_limits(self, "answer")
 
     @property
     def members(self) -> tuple[str, ...]:

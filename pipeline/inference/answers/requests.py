@@ -14,14 +14,13 @@ from ...models.questions import Question, QuestionCountError
 from ..engine import (
     ForwardCounter,
     ObjectRows,
-    PerRowProgram,
     ProgramWrapper,
     Reply,
     Request,
     map_requests,
 )
 from ..engine.device import to_device
-from ..masking import count_image_tokens
+from ..masking import WholeImageProgram
 from .base import Answer, AnswerInput, AnswerTarget
 
 
@@ -55,14 +54,10 @@ def attach_question[Result](
 
 
 @dataclass(frozen=True)
-class _BuildQuestionProgram(PerRowProgram):
+class _BuildQuestionProgram(WholeImageProgram):
     """An engine program that builds the question for each `AnswerInput`."""
 
     question_builder: Answer
-
-    def lengths(self, model: Model, rows: ObjectRows) -> int:
-        """Return the cost of each row in tokens, which is that of one whole image."""
-        return count_image_tokens(model)
 
     def launch(
         self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter

@@ -8,8 +8,7 @@ from typing import Any, ClassVar, NamedTuple
 import torch
 from torch import Tensor
 
-from ...core.components import limits
-from ...core.components.limits import at_least, inside, setting
+from ...core.components.limits import Component, at_least, inside, setting
 from ...data.parsing.reply_phrases import PHRASE_SEPARATOR, find_phrase_span
 from ...errors import UsageError
 from ...models import Model
@@ -32,7 +31,7 @@ class Dialogue(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Words:
+class Words(Component, place="answer"):
     """Selects the tokens to explain: those of `phrase` in the reply to `prompt`.
 
     The texts come from these settings, or with `target=label` from each sample's JSON.
@@ -58,9 +57,6 @@ class Words:
     version: ClassVar[int] = 2
     kind: ClassVar[str] = "words"
     members: ClassVar[tuple[str, ...]] = ("json",)
-
-    def __post_init__(self):
-        limits.check_limits(self, "answer")
 
     def question(self, model: Model, source: AnswerInput) -> WordsQuestion:
         """Get the reply and select its tokens.

@@ -8,7 +8,6 @@ and runs them in batches.
 from ...core.counters import Counters
 from .batching import Engine
 from .programs import (
-    BatchRows,
     ForwardCounter,
     ObjectRows,
     PerRowProgram,
@@ -18,7 +17,6 @@ from .programs import (
 from .tasks import Reply, Request, Task, map_requests
 
 __all__ = [
-    "BatchRows",
     "Counters",
     "Engine",
     "ForwardCounter",

@@ -1,7 +1,7 @@
 """Copies of a model in fast arithmetic, which guide an audit's search for evidence.
 
 A fast copy only proposes candidates. The original model confirms them and computes every number
-that is reported. A coroutine reaches the copy through `game.reduced_precision`.
+that is reported. A coroutine reaches the copy with a `ReducedPrecisionQuery`.
 
 copies:
     `FastCopy`, and `attach_fast_copy`, which gives a model its copy.

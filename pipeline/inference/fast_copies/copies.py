@@ -1,15 +1,19 @@
-"""Give a model a fast copy, which maskings can run in place of the model itself."""
+"""Give a model a fast copy, and let a search ask for its approximate outputs."""
 
 import copy
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from functools import cached_property
+from typing import Any, cast
 
 from torch import Tensor, nn
 
 from ...core.system.error_messages import translate_errors
 from ...models import Model
 from ...models.tokens import PlainTransformer
+from ..engine import ForwardCounter, ProgramWrapper, Request
+from ..game.program import CoalitionProgram, CoalitionRows
+from ..game.queries import Coalitions, GameContext
 from ..masking import Masking
 from ..masking.token_drop import TokenDrop
 from .features import FeatureFunction
@@ -137,3 +141,39 @@ def attach_fast_copy(model: Model, precision: str, masking: Masking) -> Model:
     if model.ranking == precision and model.get_fast_copy(masking):
         return model
     return model.with_fast_copy(FastCopy(model.with_fast_copy(None), precision, masking))
+
+
+@dataclass(frozen=True)
+class ReducedPrecisionQuery:
+    """A query for approximate outputs, which must be confirmed before they are reported.
+
+    The model itself answers if it has no fast copy for the game's masking.
+    """
+
+    coalitions: Coalitions
+
+    @property
+    def sets(self) -> int:
+        """The number of coalitions. Each counts as a whole forward pass."""
+        return self.coalitions.sets
+
+    def at(self, context: GameContext) -> Request:
+        """Return the usual request for the coalitions, with a program that runs the fast copy."""
+        request = context.request(self.coalitions)
+        program = ReducedPrecisionProgram(cast(CoalitionProgram, request.program))
+        return replace(request, program=program)
+
+
+@dataclass(frozen=True)
+class ReducedPrecisionProgram(ProgramWrapper):
+    """A wrapper that runs a coalition program on the fast copy of the model, if it has one."""
+
+    program: CoalitionProgram
+
+    def launch(
+        self, model: Model, pieces: list[CoalitionRows], count_forwards: ForwardCounter
+    ) -> Any:
+        """Launch the wrapped program with the copy that serves its masking, or with the model."""
+        if fast_copy := model.get_fast_copy(self.program.masking):
+            model = fast_copy.load()
+        return self.program.launch(model, pieces, count_forwards)

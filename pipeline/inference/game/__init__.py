@@ -7,7 +7,7 @@ callable. In a real run, `session.ImageSession` passes their queries to the engi
 """
 
 from ...core.components.limits import OBJECTIVES, Objective
-from .definition import Game, build_end_coalitions, create_sample_rng
+from .definition import Game, create_sample_rng
 from .outputs import Outputs, Read
 from .queries import (
     Coalitions,
@@ -16,7 +16,6 @@ from .queries import (
     Query,
     VariantGameQuery,
     count_coalitions,
-    drop_unrequested_outputs,
 )
 from .standalone import build_toy_game, drive_coroutine
 
@@ -31,10 +30,8 @@ __all__ = [
     "Query",
     "Read",
     "VariantGameQuery",
-    "build_end_coalitions",
     "build_toy_game",
     "count_coalitions",
     "create_sample_rng",
     "drive_coroutine",
-    "drop_unrequested_outputs",
 ]

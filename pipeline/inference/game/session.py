@@ -175,7 +175,7 @@ class ImageSession:
             view=self.view,
             regions_HW=self.regions_HW,
             masking=masking,
-            tokens=self.can_probe_tokens(masking),
+            tokens=isinstance(masking, TokenDrop) and supports_frozen_tokens(self.model),
             mixed_dtype=self.model.mixed_dtype if self.model.is_mixed else None,
         )
 
@@ -209,10 +209,6 @@ class ImageSession:
         The image must be prepared for the masking.
         """
         return self._build_context(masking, self.classes)
-
-    def can_probe_tokens(self, masking: Masking) -> bool:
-        """Check whether search probes can read the model's internal tokens."""
-        return isinstance(masking, TokenDrop) and supports_frozen_tokens(self.model)
 
     def count_max_tokens(self, masking: Masking, coalitions_CN: Tensor) -> EngineCoroutine[int]:
         """Count the tokens of the largest forward pass that some coalitions would need."""

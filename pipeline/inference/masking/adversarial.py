@@ -17,18 +17,18 @@ import torch
 from torch import Tensor
 from torch.nn.functional import cross_entropy
 
-from ...core.components.limits import above, at_least, check_limits, one_of, setting
+from ...core.components.limits import Component, above, at_least, one_of, setting
 from ...errors import UsageError
 from ...models import Model
 from ...models.colours import mix_channels
-from ..engine import ForwardCounter, ObjectRows, PerRowProgram, Request
+from ..engine import ForwardCounter, ObjectRows, Request
 from ..engine.device import to_device
-from .batch_budget import count_gradient_tokens
+from .batch_budget import WholeImageProgram, stack_on_device
 from .pixel_masking import ImageWithFill, PixelMasking
 
 
 @dataclass(frozen=True, kw_only=True)
-class Adversarial(PixelMasking):
+class Adversarial(PixelMasking, Component, place="masking"):
     """A masking whose hidden pixels show the image after a PGD or FGSM attack.
 
     The attack has no random start. FGSM ignores `steps` and `step_size`.
@@ -43,9 +43,6 @@ class Adversarial(PixelMasking):
     steps: int = setting(10, at_least(1))  # The number of PGD steps.
     # The change of a pixel in one PGD step, on a scale of 0 to 1. FGSM takes one step of epsilon.
     step_size: float = setting(2 / 255, above(0))
-
-    def __post_init__(self):
-        check_limits(self, "masking")
 
     @property
     def gradient_steps(self) -> int:
@@ -102,24 +99,20 @@ class Adversarial(PixelMasking):
 
 
 @dataclass(frozen=True)
-class AttackProgram(PerRowProgram):
+class AttackProgram(WholeImageProgram):
     """An engine program that attacks images. Each row is an image (C, H, W)."""
 
     masking: Adversarial
-
-    def lengths(self, model: Model, rows: ObjectRows) -> int:
-        """Return the tokens of the batch budget that one image takes, with its backward pass."""
-        return count_gradient_tokens(model)
+    gradients = True
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
         """Return the attacked images (B, C, H, W), in float32 and on the model's device.
 
         The forward passes of the attack are reported to `spent`.
         """
-        images = [to_device(image_CHW, model.device) for piece in pieces for image_CHW in piece]
-        fills_BCHW = self.masking.attack_images(model, torch.stack(images))
+        fills_BCHW = self.masking.attack_images(model, stack_on_device(model, pieces))
         # One more forward pass makes the prediction for the clean image.
-        spent(len(images) * (1 + self.masking.gradient_steps))
+        spent(len(fills_BCHW) * (1 + self.masking.gradient_steps))
         return fills_BCHW
 
 

@@ -1,7 +1,11 @@
 """How much of the engine's batch budget, which is measured in tokens, a whole image takes."""
 
+import torch
+from torch import Tensor
+
 from ...models import Model
 from ..engine import ObjectRows, PerRowProgram
+from ..engine.device import to_device
 
 PIXELS_PER_TOKEN = 256
 GRADIENT_COST_FACTOR = 3
@@ -17,6 +21,11 @@ def count_image_tokens(model: Model) -> int:
 def count_gradient_tokens(model: Model) -> int:
     """Count the tokens of the batch budget that a forward and backward pass of one image takes."""
     return GRADIENT_COST_FACTOR * count_image_tokens(model)
+
+
+def stack_on_device(model: Model, pieces: list[ObjectRows]) -> Tensor:
+    """Return the images of a batch as a new tensor on the device. They may be there already."""
+    return torch.stack([to_device(image, model.device) for piece in pieces for image in piece])
 
 
 class WholeImageProgram(PerRowProgram):

@@ -12,7 +12,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from ...core.components.limits import check_limits, one_of, setting
+from ...core.components.limits import Component, one_of, setting
 from ...errors import UsageError
 from ...models import Model
 from .pixel_masking import PixelMasking
@@ -38,7 +38,7 @@ KINDS = (
 
 
 @dataclass(frozen=True, kw_only=True)
-class Corruption(PixelMasking):
+class Corruption(PixelMasking, Component, place="masking"):
     """A masking whose hidden pixels show the image after an ImageNet-C corruption.
 
     The randomness depends only on `seed` and on the pixels. An image is therefore always corrupted
@@ -52,9 +52,6 @@ class Corruption(PixelMasking):
     kind: str = setting(limit=one_of(*KINDS))  # The name of the corruption in ImageNet-C.
     severity: int = setting(5, one_of(1, 2, 3, 4, 5))  # From 1 (mild) to 5 (severe).
     seed: int = 0  # The seed of the random corruption.
-
-    def __post_init__(self):
-        check_limits(self, "masking")
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
         """Corrupt the whole image, as 8-bit RGB at the model's input size.

@@ -11,7 +11,7 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from ...core.components.limits import at_least, check_limits, setting
+from ...core.components.limits import Component, at_least, setting
 from ...errors import UsageError
 from ...models import Model
 from ..players import View
@@ -21,7 +21,7 @@ from .protocol import Masking
 
 
 @dataclass(frozen=True, kw_only=True)
-class Donors(PixelMasking):
+class Donors(PixelMasking, Component, place="masking"):
     """A masking whose hidden pixels show the mean of a few images with another label.
 
     The donors of an image depend only on the dataset's split, on `seed` and on the image's name.
@@ -32,9 +32,6 @@ class Donors(PixelMasking):
 
     count: int = setting(4, at_least(1))  # The largest number of donors that are averaged.
     seed: int = setting(0, at_least(0))  # Chooses the donors of each image.
-
-    def __post_init__(self):
-        check_limits(self, "masking")
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
         """Raise UsageError, because an image alone has no donors. See `begin_masking`."""

@@ -12,7 +12,7 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from ...core.components.limits import at_least, check_limits, setting
+from ...core.components.limits import Component, at_least, setting
 from ...models import Model
 from ...models.colours import mix_channels
 from ..engine.device import to_device
@@ -23,7 +23,7 @@ from .protocol import ImageCoalitions
 
 
 @dataclass(frozen=True, kw_only=True)
-class LinearImputation(PixelMasking):
+class LinearImputation(PixelMasking, Component, place="masking"):
     """A masking that interpolates the hidden pixels from the visible pixels, and adds noise.
 
     As in the authors' code, the noise is not clipped. It is the same for all images of one size, so
@@ -37,9 +37,6 @@ class LinearImputation(PixelMasking):
     # The standard deviation of the noise, for pixels on a scale of 0 to 1.
     noise: float = setting(0.01, at_least(0))
     seed: int = 0  # The seed of the noise.
-
-    def __post_init__(self):
-        check_limits(self, "masking")
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
         """Return a zero (1, 1, 1), the value of pixels that cannot be interpolated."""

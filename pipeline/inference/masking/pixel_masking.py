@@ -1,11 +1,13 @@
 """The base class of maskings that replace the hidden pixels with a fill."""
 
+import dataclasses
 from abc import ABC, abstractmethod
-from collections.abc import Generator
+from collections.abc import Generator, Mapping
 from typing import Any, ClassVar
 
 from torch import Tensor
 
+from ...core.components.plugin_errors import is_plugin
 from ...models import Model
 from ..engine import Request
 from ..engine.device import to_device
@@ -69,3 +71,15 @@ class PixelMasking(ABC):
         if model.uses_gpu_batching:
             return compose_in_few_operations(model, parts)
         return compose_by_copying(model, parts)
+
+
+def list_colour_needs(component: Any) -> set[str]:
+    """Return the `colour_needs` of all maskings in a method, a metric or a list of components."""
+    if isinstance(component, PixelMasking):
+        return {*component.colour_needs, *(["grey"] if is_plugin(component) else [])}
+    if isinstance(component, Mapping):
+        component = list(component.values())
+    elif dataclasses.is_dataclass(component) and not isinstance(component, type):
+        component = [getattr(component, x.name) for x in dataclasses.fields(component) if x.init]
+    parts = component if isinstance(component, list | tuple) else ()
+    return {need for part in parts for need in list_colour_needs(part)}

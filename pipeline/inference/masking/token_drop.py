@@ -23,11 +23,10 @@ from ...models.questions import get_network_class_name
 from ...models.tokens import PlainTransformer
 from ...models.tokens.packing import RowPacking, compute_packed_features
 from ...models.tokens.timm import TimmVit
-from ..engine import ForwardCounter, ObjectRows, PerRowProgram, Request
-from ..engine.device import to_device
+from ..engine import ForwardCounter, ObjectRows, Request
 from ..players import Players, build_blank_view
 from ..players.protocol import PlayersTraits
-from .batch_budget import count_image_tokens
+from .batch_budget import WholeImageProgram, stack_on_device
 from .protocol import ImageCoalitions
 
 
@@ -101,7 +100,10 @@ class TokenDrop:
         The result is a single number if the count is the same for all coalitions.
         """
         n_prefix = prepared.tokens_LD.shape[0] - len(prepared.host_player_L)
-        return count_row_tokens(prepared.token_counts_N, coalitions_CN, n_prefix)
+        n_visible_C = coalitions_CN.numpy().dot(prepared.token_counts_N)
+        if len(set(n_visible_C.tolist())) == 1:
+            return int(n_visible_C[0]) + n_prefix
+        return n_visible_C.astype(int) + n_prefix
 
     def encode(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
         """Return the features (B, D) that the visible tokens give, on the model's device.
@@ -127,36 +129,16 @@ class TokenDrop:
 
 
 @dataclass(frozen=True)
-class EmbedProgram(PerRowProgram):
+class EmbedProgram(WholeImageProgram):
     """An engine program that turns images (C, H, W) into tokens with position embeddings."""
-
-    def lengths(self, model: Model, rows: ObjectRows) -> int:
-        """Return the tokens of the batch budget that each row, a whole image, takes."""
-        return count_image_tokens(model)
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
         """Return the tokens (B, L, D) of the images, on the model's device.
 
         No transformer block runs, so no forward pass is counted.
         """
-        images = [to_device(image_CHW, model.device) for piece in pieces for image_CHW in piece]
         with torch.inference_mode():
-            images_BCHW = torch.stack(images).to(model.dtype)
-            return _get_transformer(model).embed(images_BCHW)
-
-
-def count_row_tokens(
-    token_counts_N: np.ndarray, coalitions_CN: Tensor, prefix: int
-) -> int | np.ndarray:
-    """Count the tokens that the transformer receives for each coalition.
-
-    The `prefix` tokens are never dropped. The result is a single number if the count is the same
-    for all coalitions.
-    """
-    n_visible_C = coalitions_CN.numpy().dot(token_counts_N)
-    if len(set(n_visible_C.tolist())) == 1:
-        return int(n_visible_C[0]) + prefix
-    return n_visible_C.astype(int) + prefix
+            return _get_transformer(model).embed(stack_on_device(model, pieces).to(model.dtype))
 
 
 def assign_tokens_to_players(regions_HW: Tensor, patch_hw: tuple[int, int]) -> Tensor:

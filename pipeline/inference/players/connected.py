@@ -1,14 +1,36 @@
-"""Make every region one connected piece. Pixels are connected horizontally and vertically.
+"""Serve the superpixel players: import OpenCV, and make every region one connected piece.
 
 In shape suffixes, P counts the pieces and E the pairs of neighbouring pieces.
 """
+
+from typing import Any
 
 import numpy as np
 import torch
 from torch import Tensor
 
-from .opencv_import import import_opencv
+from ...errors import UsageError
 from .regions import measure_borders
+
+
+def import_opencv() -> Any:
+    """Import OpenCV, or raise UsageError if it or its superpixel algorithms are missing.
+
+    All OpenCV packages install into the same directory. If plain opencv-python was installed last,
+    `cv2` can be imported, but `cv2.ximgproc` is empty.
+    """
+    try:
+        import cv2
+
+        if not hasattr(getattr(cv2, "ximgproc", None), "createSuperpixelSLIC"):
+            raise ImportError("The installed cv2 has no superpixel algorithms")
+    except ImportError as error:
+        raise UsageError(
+            f"players: Superpixels need OpenCV's extra modules ({error}). If another build of "
+            "OpenCV hides them, run `pip install --force-reinstall --no-deps "
+            "opencv-contrib-python-headless`."
+        ) from None
+    return cv2
 
 
 def make_regions_connected(regions_HW: Tensor) -> Tensor:

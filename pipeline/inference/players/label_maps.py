@@ -22,13 +22,12 @@ from ...data.locations import to_local_path, translate_storage_errors
 from ...data.map_folders import MapFolder
 from ...data.shards import Shards
 from ...errors import UsageError
-from .disjoint_masks import convert_masks_to_regions
 from .label_transform import (
     convert_colours_to_labels,
     transform_label_map,
     transform_regions,
 )
-from .regions import build_placeholder_regions, renumber_regions
+from .regions import build_placeholder_regions, convert_masks_to_regions, renumber_regions
 from .view import View
 
 MAX_UNPACKED_BYTES = 1 << 30

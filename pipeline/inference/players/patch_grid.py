@@ -5,7 +5,7 @@ from typing import ClassVar
 
 from torch import Tensor
 
-from ...core.components.limits import at_least, check_limits, setting
+from ...core.components.limits import Component, at_least, setting
 from ...errors import UsageError
 from .regions import build_grid_regions, check_player_count
 from .view import View
@@ -16,7 +16,7 @@ DEFAULT_GRID_RANGE = range(4, 15)
 
 
 @dataclass(frozen=True, kw_only=True)
-class PatchGrid:
+class PatchGrid(Component, place="players"):
     """Players that are `grid` x `grid` patches, numbered as row * grid + column."""
 
     component_id: ClassVar[str] = "pipeline.players.patch_grid.PatchGrid"
@@ -28,9 +28,6 @@ class PatchGrid:
 
     def __str__(self) -> str:
         return f"grid{self.grid}"
-
-    def __post_init__(self):
-        check_limits(self, "players")
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
         """Return the patch of each pixel, (H, W). See `cut`."""
@@ -48,13 +45,6 @@ class PatchGrid:
         return build_grid_regions(self.grid, height, width)
 
 
-def list_dividing_grids(grid: int, height: int, width: int) -> list[int]:
-    """List the grid sizes from 2 upwards that divide an image evenly, nearest to `grid` first."""
-    candidates = range(2, min(height, width) + 1)
-    divisors = [size for size in candidates if height % size == 0 and width % size == 0]
-    return sorted(divisors, key=lambda size: abs(size - grid))
-
-
 def choose_patch_grid(input_hw: tuple[int, int], grid: int | None) -> PatchGrid:
     """Build the requested patch grid, or a default grid that fits the model's input.
 
@@ -63,6 +53,6 @@ def choose_patch_grid(input_hw: tuple[int, int], grid: int | None) -> PatchGrid:
     """
     if grid:
         return PatchGrid(grid=grid)
-    divisors = list_dividing_grids(PREFERRED_GRID, *input_hw)
-    usable_divisors = (divisor for divisor in divisors if divisor in DEFAULT_GRID_RANGE)
-    return PatchGrid(grid=next(usable_divisors, min(PREFERRED_GRID, *input_hw)))
+    divisors = [size for size in DEFAULT_GRID_RANGE if all(side % size == 0 for side in input_hw)]
+    fallback = min(PREFERRED_GRID, *input_hw)
+    return PatchGrid(grid=min(divisors, key=lambda x: abs(x - PREFERRED_GRID), default=fallback))

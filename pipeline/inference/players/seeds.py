@@ -11,10 +11,9 @@ import torch
 from torch import Tensor
 
 from ...core.components import format_with_changed_settings
-from ...core.components.limits import at_least, between, check_limits, one_of, setting
+from ...core.components.limits import Component, at_least, between, one_of, setting
 from ...errors import UsageError
-from .connected import make_regions_connected
-from .opencv_import import import_opencv
+from .connected import import_opencv, make_regions_connected
 from .regions import check_player_count, renumber_regions
 from .view import View
 
@@ -22,7 +21,7 @@ MIN_PIXELS_PER_SUPERPIXEL = 4
 
 
 @dataclass(frozen=True, kw_only=True)
-class Seeds:
+class Seeds(Component, place="players"):
     """Players that are the SEEDS superpixels of the model's input.
 
     The defaults are those of SMDL-Attribution (ICLR 2024). They give 49 players at 224 x 224.
@@ -42,9 +41,6 @@ class Seeds:
     def __str__(self) -> str:
         name = f"seeds{self.num_superpixels}"
         return format_with_changed_settings(self, name, omit=("num_superpixels",))
-
-    def __post_init__(self):
-        check_limits(self, "players")
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
         """Return the superpixel of each pixel, (H, W), on the CPU.

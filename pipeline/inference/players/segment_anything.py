@@ -24,8 +24,7 @@ from ...errors import UsageError
 from ...models.downloads import describe_hub_error
 from ...models.transformers_utils import load_pretrained, use_transformers
 from ...models.weight_files.legacy_format import load_tensors
-from .disjoint_masks import convert_masks_to_regions
-from .regions import build_placeholder_regions
+from .regions import build_placeholder_regions, convert_masks_to_regions
 from .view import View
 
 POINTS_PER_BATCH = {"cuda": 64, "cpu": 2}
@@ -101,7 +100,11 @@ class SegmentAnything(Component, place="players"):
             _check_name(self.name)
         else:
             _import_segment_anything()
-            _check_checkpoint_exists(self.checkpoint, self.network)
+            if not os.path.isfile(self.checkpoint):
+                raise UsageError(
+                    f"players.checkpoint={self.checkpoint}: There is no such file. Download "
+                    f"Segment Anything's {self.network} weights and give the path of the .pth file."
+                )
 
     def _generate_masks(self, pixels_HWC: np.ndarray) -> list[np.ndarray]:
         """Return the masks (H, W), which may overlap."""
@@ -164,15 +167,6 @@ def _load_pipeline(name: str) -> Any:
             model=network,
             image_processor=_load_named("AutoImageProcessor", name),
             device=_choose_generator_device(),
-        )
-
-
-def _check_checkpoint_exists(checkpoint: str, network: str) -> None:
-    """Raise UsageError if the checkpoint is not a file."""
-    if not os.path.isfile(checkpoint):
-        raise UsageError(
-            f"players.checkpoint={checkpoint}: There is no such file. Download Segment "
-            f"Anything's {network} weights and give the path of the .pth file."
         )
 
 

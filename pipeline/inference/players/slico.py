@@ -8,16 +8,15 @@ import torch
 from torch import Tensor
 
 from ...core.components import format_with_changed_settings
-from ...core.components.limits import above, at_least, check_limits, setting
+from ...core.components.limits import Component, above, at_least, setting
 from ...errors import UsageError
-from .connected import make_regions_connected
-from .opencv_import import import_opencv
+from .connected import import_opencv, make_regions_connected
 from .regions import check_player_count, renumber_regions
 from .view import View
 
 
 @dataclass(frozen=True, kw_only=True)
-class Slico:
+class Slico(Component, place="players"):
     """Players that are the SLICO superpixels of the model's input.
 
     The defaults are those of SMDL-Attribution (ICLR 2024). They give 49 players at 224 x 224, and
@@ -33,9 +32,6 @@ class Slico:
 
     def __str__(self) -> str:
         return format_with_changed_settings(self, f"slico{self.region_size}", omit=("region_size",))
-
-    def __post_init__(self):
-        check_limits(self, "players")
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
         """Return the superpixel of each pixel, (H, W), on the CPU.

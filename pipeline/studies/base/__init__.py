@@ -8,7 +8,6 @@ Importing this package does not import PyTorch. Importing `work` does.
 
 from .options import AggregationOptions
 from .registry import (
-    STUDY_NAMES,
     Study,
     build_work,
     get_study_name,
@@ -21,7 +20,6 @@ from .registry import (
 from .summary import CellScore, StudySummary
 
 __all__ = [
-    "STUDY_NAMES",
     "AggregationOptions",
     "CellScore",
     "Study",

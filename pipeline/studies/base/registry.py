@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from importlib import import_module
 from types import ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from ...core.components.options import read_options
 from ...core.storage import RowKind, RowScope, RunDir, RunView, open_rows
@@ -26,8 +26,10 @@ from .options import AggregationOptions
 from .summary import Conclusion, StudySummary
 
 if TYPE_CHECKING:
+    from ...data import SampleRef
+    from ...inference.game.pass_sample import PassSample
+    from ...inference.masking import Masking
     from ...models import Model
-    from .forecast import Forecast
     from .work import RequestedRows, Work
 
 OnTable = Callable[[str], None]
@@ -48,6 +50,22 @@ STUDY_PACKAGES = {
 STUDY_NAMES = ["curves", "audit", "findings", "undesirable"]
 """The studies whose rows a run directory holds. The rows of the other studies are intermediate
 results, so those packages have no module `study`."""
+
+
+class Forecast(Protocol):
+    """The cost of the rows that an image lacks. `build_forecast` returns it."""
+
+    def describe_saving(self) -> str:
+        """Name a setting that would save many forward passes, or return an empty text."""
+        ...
+
+    def divide_forwards(self) -> Mapping[Masking, float]:
+        """Divide the image's estimated forward passes among the maskings that they run under."""
+        ...
+
+    def sample_passes(self, refs: Sequence[SampleRef]) -> PassSample | None:
+        """Prepare the readable images for timing, or return None if they cannot be timed."""
+        ...
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -3,6 +3,7 @@
 import numpy as np
 
 from ...analysis.statistics.bootstrap import compute_interval_from_draws, draw_weight_blocks
+from ..base import AggregationOptions
 
 FRACTION_COLUMN_PREFIXES = (
     "undesirable",
@@ -21,14 +22,12 @@ class BootstrapColumns:
     """A collection of means, ratios and medians over the same images.
 
     Add the statistics first, and then call `compute`, which resamples the images once for all.
+    Every array that is added must have `n_images` values.
     """
 
-    def __init__(self, n_images: int, *, resamples: int, seed: int, confidence: float):
-        """Start an empty collection. Every array that is added must have `n_images` values."""
+    def __init__(self, n_images: int, options: AggregationOptions):
         self._n_images = n_images
-        self._resamples = resamples
-        self._seed = seed
-        self._confidence = confidence
+        self._options = options
         self._numerators: dict[str, np.ndarray] = {}
         self._denominators: dict[str, np.ndarray] = {}
         self._median_values: dict[str, np.ndarray] = {}
@@ -64,10 +63,10 @@ class BootstrapColumns:
         numerators_nS = np.stack(list(self._numerators.values()), 1)
         denominators_nS = np.stack(list(self._denominators.values()), 1)
         median_values = list(self._median_values.values())
-        blocks = []
+        blocks, resamples, seed = [], self._options.resamples, self._options.seed
         with np.errstate(invalid="ignore", divide="ignore"):
             ratios_S = numerators_nS.sum(0) / denominators_nS.sum(0)
-            for weights_Rn in draw_weight_blocks(self._n_images, self._resamples, self._seed):
+            for weights_Rn in draw_weight_blocks(self._n_images, resamples, seed):
                 ratios_RS = (weights_Rn @ numerators_nS) / (weights_Rn @ denominators_nS)
                 medians = [_compute_medians(values_n, weights_Rn) for values_n in median_values]
                 blocks.append(np.column_stack([ratios_RS, *medians]))
@@ -90,7 +89,7 @@ class BootstrapColumns:
         if not len(draws_R):
             return np.nan, np.nan
         low, high = compute_interval_from_draws(
-            draws_R, np.array(estimate), n_images, self._confidence
+            draws_R, np.array(estimate), n_images, self._options.confidence
         )
         lowest, highest = get_column_range(name)
         return float(max(low, lowest)), float(min(high, highest))

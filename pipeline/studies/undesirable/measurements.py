@@ -41,8 +41,8 @@ def measure_mask(
     blur_HW = 1 - variant.upsample_mask(result.mask_Bcc, input_hw)[0].double()
     logits_after_K = result.logits_BK[0].double()
     row: Row = {
-        "mask": _flatten_to_float16(result.mask_Bcc),
-        "mask_best": _flatten_to_float16(result.best_mask_Bcc),
+        "mask": result.mask_Bcc.flatten().half().numpy(),
+        "mask_best": result.best_mask_Bcc.flatten().half().numpy(),
         "prediction_after": int(logits_after_K.argmax()),
         "area": float(blur_HW.mean()),
         "undesirable": _measure_fraction_above(blur_HW, BLUR_THRESHOLD),
@@ -97,8 +97,3 @@ def _stretch(blur_HW: Tensor) -> Tensor:
     """Stretch the values to 0..1, as in the paper's figures. A constant map becomes 0."""
     lowest = blur_HW.min()
     return (blur_HW - lowest) / (blur_HW.max() - lowest).clamp_min(1e-12)
-
-
-def _flatten_to_float16(mask_Bcc: Tensor) -> np.ndarray:
-    """Return a mask in the form in which a row stores it."""
-    return mask_Bcc.flatten().half().numpy()

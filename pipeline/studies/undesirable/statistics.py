@@ -127,7 +127,7 @@ class _MethodStatistics:
         if not self.n_images:
             no_fractions = Band.build_empty(len(BLUR_THRESHOLDS))
             return MaskGroup(summary=self.summary, name=self.name, fractions=no_fractions)
-        columns = self._create_columns()
+        columns = BootstrapColumns(self.n_images, self.options)
         self._add_phi(columns)
         self._add_phi_by_probability(columns)
         for name in MEAN_COLUMNS:
@@ -147,7 +147,7 @@ class _MethodStatistics:
         similarity measure, `<measure>_above_base` is this method's value minus the base method's,
         averaged over the images that both methods have.
         """
-        columns = self._create_columns()
+        columns = BootstrapColumns(self.n_images, self.options)
         for name, similarity_n in self.similarities.items():
             base_similarity_n = np.full(self.n_images, np.nan)
             for image, index in self.image_indices.items():
@@ -157,15 +157,6 @@ class _MethodStatistics:
             self.summary[f"n_{name}_above_base"] = int(np.isfinite(difference_n).sum())
             columns.add_mean(f"{name}_above_base", difference_n)
         self.summary |= columns.compute()
-
-    def _create_columns(self) -> BootstrapColumns:
-        """Return an empty collection of statistics over this group's images."""
-        return BootstrapColumns(
-            self.n_images,
-            resamples=self.options.resamples,
-            seed=self.options.seed,
-            confidence=self.options.confidence,
-        )
 
     def _read_per_row(self, column: str) -> np.ndarray:
         """Return a column in float64, with NaN for missing values."""

@@ -1,8 +1,6 @@
 """Summarise a run of undesirable pixels. Other packages reach this through `STUDY`."""
 
-from collections.abc import Mapping
 from functools import partial
-from typing import Any
 
 from ...core.storage import RunDir
 from ..base import AggregationOptions, CellScore, Study, StudySummary
@@ -46,11 +44,7 @@ def summarise_masks(run: RunDir, options: AggregationOptions) -> StudySummary:
     )
 
 
-def is_larger_better(
-    settings: Mapping[str, Any], column: str, trial: str | None, method: str | None
-) -> bool:
-    """Return True only for phi, because residuals, losses and costs should be small."""
-    return column == "phi"
-
-
-STUDY = Study(kind=MASKS, aggregate=summarise_masks, is_more_better=is_larger_better)
+# Residuals, losses and costs should be small, so more is better only for phi.
+STUDY = Study(
+    kind=MASKS, aggregate=summarise_masks, is_more_better=lambda _, column, *__: column == "phi"
+)

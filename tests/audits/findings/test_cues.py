@@ -7,14 +7,12 @@ import torch
 from pixel_quorum.audits.findings.cues import groups as cue_groups
 from pixel_quorum.audits.findings.cues.kinds import (
     CUE_TYPES,
-    ColourCast,
-    FixedMark,
     ImageBatch,
-    MovingMark,
-    ObjectColour,
-    ObjectPosition,
-    OverlaidPattern,
 )
+from pixel_quorum.audits.findings.cues.kinds.colours import ColourCast, ObjectColour
+from pixel_quorum.audits.findings.cues.kinds.marks import FixedMark, MovingMark
+from pixel_quorum.audits.findings.cues.kinds.pattern import OverlaidPattern
+from pixel_quorum.audits.findings.cues.kinds.position import ObjectPosition
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 HEIGHT, WIDTH = 24, 31

@@ -23,9 +23,8 @@ from pixel_quorum.audits.findings.locating.phrases import (
 from pixel_quorum.audits.findings.locating.plan import ObjectSearch
 from pixel_quorum.audits.findings.locating.table import save_box_table
 from pixel_quorum.audits.findings.networks import image_text
-from pixel_quorum.audits.findings.networks.helper_networks import (
+from pixel_quorum.audits.findings.networks.features import (
     get_helper_network,
-    release_helper_network,
 )
 from pixel_quorum.audits.findings.networks.image_text import (
     detect_objects,
@@ -291,5 +290,5 @@ def test_the_detector_is_budgeted_by_its_own_input_and_can_be_released():
     assert program.lengths(tiny, None) == program.lengths(large, None) > 576
     network = weakref.ref(get_helper_network(torch.nn.Identity))
     assert network() is not None
-    release_helper_network()
+    get_helper_network.cache_clear()
     assert network() is None

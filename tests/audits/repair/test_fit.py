@@ -7,7 +7,7 @@ from torch import Tensor
 from torch.nn.functional import interpolate
 
 from pixel_quorum.analysis.statistics.units import Units
-from pixel_quorum.audits.findings.cues.kinds.overlay import Overlay
+from pixel_quorum.audits.findings.cues.kinds.pattern import Overlay
 from pixel_quorum.audits.findings.rows import ImageRecord
 from pixel_quorum.audits.repair.balanced_fit import BalancedSearch, balance_groups
 from pixel_quorum.audits.repair.cross_fitting import cross_fit

@@ -2,7 +2,7 @@
 
 from pixel_quorum.analysis.statistics.units import Units, group_images
 from pixel_quorum.audits.findings.rows import ImageRecord
-from pixel_quorum.audits.repair.folds import NO_FOLD, divide_into_folds
+from pixel_quorum.audits.repair.plan import NO_FOLD, divide_into_folds
 
 SUBJECTS = [0, 0, "b", None, None, "c", "b", 0]
 IMAGES = [ImageRecord("s", str(i), str(i), 0, "", int(i > 5)) for i in range(len(SUBJECTS))]

@@ -6,8 +6,7 @@ import pytest
 from pixel_quorum.audits.repair.gains import Cost, Gains
 from pixel_quorum.audits.repair.guard import check_unit_count, decide
 from pixel_quorum.audits.repair.options import RepairTolerance
-from pixel_quorum.audits.repair.rates import compare_groups, compare_rates
-from pixel_quorum.audits.repair.result import Measurement
+from pixel_quorum.audits.repair.result import Measurement, compare_groups, compare_rates
 
 # For each group, the images that stay wrong, are corrected, become wrong, and stay right.
 BIASED = [(5, 25, 0, 30), (5, 0, 40, 495)]

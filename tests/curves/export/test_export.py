@@ -26,8 +26,8 @@ from pixel_quorum.curves.export.sinks import FileSink, ZarrSink
 from pixel_quorum.curves.export.write_errors import wrap_write_errors
 from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.inference import players
-from pixel_quorum.inference.players import png
 from pixel_quorum.inference.players.label_transform import transform_label_map
+from pixel_quorum.inference.players.regions import encode_regions
 from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
@@ -369,7 +369,7 @@ def test_smooth_projection_interpolates_linearly():
 
 def test_stored_regions_are_exported_without_the_dataset(tmp_path):
     regions_HW = np.arange(64).reshape(8, 8) % 4
-    encoded_regions = png.encode_regions(torch.from_numpy(regions_HW))
+    encoded_regions = encode_regions(torch.from_numpy(regions_HW))
     missing_dataset = {
         "_target_": "pixel_quorum.data.shards.Shards",
         "name": "toy",

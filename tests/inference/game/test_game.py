@@ -19,7 +19,7 @@ from pixel_quorum.inference.masking.token_drop import TokenDrop
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.inference.players import View, build_blank_view
 from pixel_quorum.inference.players.patch_grid import PatchGrid
-from pixel_quorum.inference.players.png import decode_regions, encode_regions
+from pixel_quorum.inference.players.regions import decode_regions, encode_regions
 from pixel_quorum.models.timm import TimmModel
 from tests.support.one_image import (
     CONTROL,

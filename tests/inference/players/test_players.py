@@ -23,11 +23,14 @@ from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.engine import Engine
 from pixel_quorum.inference.players import View, build_blank_view
 from pixel_quorum.inference.players.connected import make_regions_connected
-from pixel_quorum.inference.players.disjoint_masks import convert_masks_to_regions
 from pixel_quorum.inference.players.label_maps import LabelMaps
 from pixel_quorum.inference.players.patch_grid import PatchGrid
-from pixel_quorum.inference.players.png import decode_regions, encode_regions
-from pixel_quorum.inference.players.regions import renumber_regions
+from pixel_quorum.inference.players.regions import (
+    convert_masks_to_regions,
+    decode_regions,
+    encode_regions,
+    renumber_regions,
+)
 from pixel_quorum.inference.players.saliency_groups import SaliencyGroups
 from pixel_quorum.inference.players.seeds import Seeds
 from pixel_quorum.inference.players.segment_anything import SegmentAnything

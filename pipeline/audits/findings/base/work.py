@@ -16,7 +16,7 @@ from ..annotations.locator import ObjectLocator
 from ..editing.cells import pool_to_cells
 from ..editing.edits import AnnotatedImage
 from ..editing.trios import Trio
-from ..networks.helper_networks import release_helper_network
+from ..networks.features import get_helper_network
 from ..networks.map_store import MapStore
 from ..rows import EVIDENCE, METHOD, Group, ImageRecord
 
@@ -50,7 +50,7 @@ class StepWork(Work):
 
     def release_device_memory(self) -> None:
         """Free the object detector or the auxiliary encoder, if this step has loaded one."""
-        release_helper_network()
+        get_helper_network.cache_clear()
 
     def read_sample(self, ref: SampleRef, *members: Sequence[str]) -> Sample:
         """Read a sample together with the annotations of its object."""

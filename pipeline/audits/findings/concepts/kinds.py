@@ -197,11 +197,6 @@ class Context(WordedConcept):
     """The background of a class, which is tested by classifying images with the object hidden."""
 
     @property
-    def kind(self) -> str:
-        """The type of shortcut, which is `context`: everything outside the object."""
-        return "context"
-
-    @property
     def description(self) -> str:
         """A short phrase that names the background in reports."""
         return "the background around the object"

@@ -14,12 +14,12 @@ from ....analysis.statistics.intervals import estimate_mean
 from ..base.paired_tests import PairedShortcut
 from ..editing.cells import mark_cells, pool_to_cells
 from ..editing.tiles import join_tiles
-from ..effects.impact import Impact
 from ..effects.paired import (
     LOG_ODDS_DECIMALS,
     MIN_NORMALISED_EFFECT,
     Effect,
 )
+from ..effects.stress import Impact
 from ..image_rows import project_embeddings
 from ..row_views import ProfileRow, RegionRow
 from ..rows import (

@@ -15,7 +15,7 @@ from ..editing.trios import Trio
 from ..rows import CELLS_PER_SIDE
 from ..shortcut import Row
 from .kinds import Cue, ImageBatch
-from .kinds.overlay import Overlay
+from .kinds.pattern import Overlay
 from .trial_images import TrialImageLoader, TrialImages
 from .trials import TrialWork
 

@@ -14,8 +14,8 @@ from scipy.stats import binom
 from ....analysis.statistics.intervals import Interval, estimate_mean, estimate_proportion
 from ....analysis.statistics.units import Units
 from ....core.components import compute_fingerprint
-from ..effects.impact import Impact, count_outcomes
 from ..effects.paired import correct_p_values
+from ..effects.stress import Impact, count_outcomes
 from ..effects.wording import Wording, format_percent
 from ..row_views import CensusRow, TrialRow
 from ..rows import (

@@ -84,8 +84,15 @@ class TrialWork(GroupWork):
         rows: list[Row] = []
         for cue in map(cues.get, facets):
             probe = ClassProbe(self.model, group["predicted"])  # Each row counts its own cost.
-            run = screen_cue if self.only_screens else run_trial
-            trial = TrialRow() if cue is None else (yield from run(probe, images, cue, scale))
+            if cue is None:
+                trial = TrialRow()
+            elif self.only_screens:  # Only a cue that passes the screening gets a `distinctness`.
+                effect, detector = yield from _measure_first_effect(probe, images, cue, scale)
+                trial = TrialRow(
+                    effect=effect, distinctness=detector.distinctness if detector else None
+                )
+            else:
+                trial = yield from run_trial(probe, images, cue, scale)
             rows.append(trial.to_columns() | probe.budgeted_cost)
         return rows
 
@@ -125,17 +132,6 @@ class EffectScale(NamedTuple):
 def bound_trial_passes(group: Group, n_test_images: int) -> int:
     """Return the most forward passes that a shortcut's full test needs after its quick check."""
     return 3 * n_test_images + 2 * (N_CONTENT_IMAGES + len(group["tried"]))
-
-
-def screen_cue(
-    probe: ClassProbe, images: TrialImages, cue: Cue, scale: EffectScale
-) -> EngineCoroutine[TrialRow]:
-    """Add a candidate shortcut to a few images of other classes, to see if it merits a full test.
-
-    The result has a `distinctness` only if the candidate passes this quick check.
-    """
-    effect, detector = yield from _measure_first_effect(probe, images, cue, scale)
-    return TrialRow(effect=effect, distinctness=detector.distinctness if detector else None)
 
 
 def _measure_first_effect(

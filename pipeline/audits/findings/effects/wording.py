@@ -7,8 +7,7 @@ from functools import partial
 
 from ....analysis.statistics.intervals import Interval
 from ....core.system.counts import format_count
-from .impact import Impact
-from .stress import Stress
+from .stress import Impact, Stress
 
 DEFAULT_ADVICE = (
     "Remove the cue from the training images, or make it equally common in all classes."

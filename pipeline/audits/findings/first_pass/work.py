@@ -52,13 +52,6 @@ class Evidence(NamedTuple):
     cost: Row
     map_Dhw: Tensor | None = None
 
-    def build_mask(self, size: Sequence[int]) -> Tensor:
-        """Return the mask (H, W) of the region that contributes most to the prediction.
-
-        The mask is empty if all parts of the image contribute alike.
-        """
-        return upsample_grid(self.heat_hw >= MIN_EVIDENCE_HEAT, size)
-
 
 @dataclass(frozen=True, kw_only=True)
 class EvidenceWork(StepWork):
@@ -78,7 +71,10 @@ class EvidenceWork(StepWork):
         The row also describes the region that the prediction rests on, and its overlap with the
         annotated object.
         """
-        evidence = yield from self.find_evidence(image.image_CHW)
+        find = self._read_activation_map if self._has_feature_map else self._hide_each_patch
+        evidence = yield from find(image.image_CHW)
+        if not evidence.logits_K.isfinite().all():
+            raise ValueError("The model's output for this image is not finite. Check its weights.")
         if self.maps and image.sample and evidence.map_Dhw is not None:
             place = draw_sort_key(self.data.name, image.sample.shard, image.sample.key)
             self.maps.offer(image.image_CHW, evidence.map_Dhw, place)
@@ -95,21 +91,11 @@ class EvidenceWork(StepWork):
             "grid": list(evidence.heat_hw.shape) if self._has_feature_map else None,
         }
         row["box_bounds"] = self.objects.measure_bounds(image)
-        region = self.describe_region(image, evidence.build_mask(size), prediction)
+        region_HW = upsample_grid(evidence.heat_hw >= MIN_EVIDENCE_HEAT, size)
+        region = self.describe_region(image, region_HW, prediction)
         description = describe_image(image) | describe_scores(self, image, evidence.logits_K)
         description["embedding"] = reduce_features(evidence.features[1]).half().numpy()
         return [row | region | description | evidence.cost]
-
-    def find_evidence(self, image_CHW: Tensor) -> EngineCoroutine[Evidence]:
-        """Classify an image, and compute a coarse heatmap of what supports the prediction.
-
-        An output that is not finite raises a `ValueError`.
-        """
-        find = self._read_activation_map if self._has_feature_map else self._hide_each_patch
-        evidence = yield from find(image_CHW)
-        if not evidence.logits_K.isfinite().all():
-            raise ValueError("The model's output for this image is not finite. Check its weights.")
-        return evidence
 
     @cached_property
     def _has_feature_map(self) -> bool:

@@ -19,15 +19,21 @@ from torchvision.transforms.functional import to_tensor
 from ....inference.engine import ForwardCounter, ObjectRows, Request
 from ....inference.engine.device import to_host
 from ....inference.game.session import EngineCoroutine
+from ....inference.masking.batch_budget import stack_on_device
 from ....inference.players import View
 from ....models import Model
 from ....studies.base.work import Row
-from ....studies.base.work.forward import SmallBatchProgram, stack_on_device
+from ....studies.base.work.forward import SmallBatchProgram
 from ..base.work import GroupWork
 from ..concepts.work import SHEET_TILES
 from ..editing.tiles import encode_tile
-from ..networks.features import DEFAULT_ENCODER, ENCODER_SIDE_PIXELS, encode_pixels, load_encoder
-from ..networks.helper_networks import get_helper_network
+from ..networks.features import (
+    DEFAULT_ENCODER,
+    ENCODER_SIDE_PIXELS,
+    encode_pixels,
+    get_helper_network,
+    load_encoder,
+)
 from ..row_views import LocatingRow
 from ..rows import ImageRecord
 from ..sampling import MAX_OBJECT_SHARE

@@ -1,7 +1,9 @@
 """Engine programs that describe each cell of an image by features of the model or of an encoder."""
 
 import math
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 import torch
@@ -11,10 +13,10 @@ from torch.nn.functional import adaptive_avg_pool2d, interpolate
 from ....errors import UsageError
 from ....inference.engine import ForwardCounter, ObjectRows
 from ....inference.engine.device import to_device, to_host
+from ....inference.masking.batch_budget import PIXELS_PER_TOKEN, stack_on_device
 from ....models import Model
 from ....models.timm import create_network
-from ....studies.base.work.forward import SmallBatchProgram, stack_on_device
-from .helper_networks import count_input_tokens
+from ....studies.base.work.forward import SmallBatchProgram
 
 MIN_CELLS_PER_SIDE = 3
 """A feature map with a shorter side cannot tell the regions of an image apart."""
@@ -23,6 +25,20 @@ MAX_CELLS_PER_SIDE = 10
 DEFAULT_ENCODER = "vit_small_patch14_dinov2.lvd142m"
 """DINOv2 (Oquab et al., TMLR 2024), which describes images for models that expose no features."""
 ENCODER_SIDE_PIXELS = 224
+
+BASE_WIDTH_FACTOR = 2
+"""A token of a ViT-B takes about this many times the memory of a token that the budget counts."""
+
+
+@lru_cache(maxsize=1)
+def get_helper_network(load: Callable[..., Any], *arguments: Hashable) -> Any:
+    """Load an auxiliary network, such as the detector, and cache only the most recent one."""
+    return load(*arguments)
+
+
+def count_input_tokens(side: int) -> int:
+    """Convert a square image's size to tokens, the unit in which batch sizes are limited."""
+    return max(1, side * side // PIXELS_PER_TOKEN)
 
 
 class Inspection(NamedTuple):
@@ -80,7 +96,12 @@ class FeatureMapProgram(SmallBatchProgram):
         if self.encoder is None:
             _, _, maps_BDhw, _ = _inspect(model, images_BCHW.to(model.dtype))
         else:
-            maps_BDhw = _encode(self.encoder, model, images_BCHW)
+            black_C11, white_C11 = (
+                to_device(limit, model.device).to(images_BCHW.dtype)
+                for limit in model.colours.limits
+            )
+            pixels_BCHW = (images_BCHW - black_C11) / (white_C11 - black_C11)
+            maps_BDhw = encode_pixels(self.encoder, pixels_BCHW)
         spent(len(images_BCHW))
         if maps_BDhw.device.type == "mps":  # MPS pools only to sides that divide those of the maps.
             maps_BDhw = maps_BDhw.cpu()
@@ -153,16 +174,6 @@ def _inspect(model: Model, images_BCHW: Tensor) -> tuple[Tensor, Tensor, Tensor,
     maps_BDhw = feature_map.layout.to_maps(outputs[-1].detach())
     contribution_Bhw = (maps_BDhw * feature_map.layout.to_maps(gradient)).sum(1)
     return logits_BK.detach(), features.detach().flatten(1), maps_BDhw, contribution_Bhw
-
-
-@torch.inference_mode()
-def _encode(encoder: Any, model: Model, images_BCHW: Tensor) -> Tensor:
-    """Return an encoder's last feature maps of images that are normalised for the model."""
-    black_C11, white_C11 = (
-        to_device(limit, model.device).to(images_BCHW.dtype) for limit in model.colours.limits
-    )
-    pixels_BCHW = (images_BCHW - black_C11) / (white_C11 - black_C11)
-    return encode_pixels(encoder, pixels_BCHW)
 
 
 @torch.inference_mode()

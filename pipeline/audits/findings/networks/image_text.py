@@ -27,7 +27,7 @@ from ....models import Model
 from ....models.downloads import describe_hub_error
 from ....models.transformers_utils import load_pretrained, use_transformers
 from ....studies.base.work.forward import SmallBatchProgram
-from .helper_networks import BASE_WIDTH_FACTOR, count_input_tokens, get_helper_network
+from .features import BASE_WIDTH_FACTOR, count_input_tokens, get_helper_network
 
 MODEL_TYPES = {"detector": "owlvit", "image_text_model": "siglip"}
 """The architecture that each setting must name. The thresholds in this package depend on it."""
@@ -199,15 +199,11 @@ def _normalise(
     return to_device(torch.from_numpy(pixels_BHWC).float().permute(0, 3, 1, 2), device)
 
 
-def _describe_version(name: str) -> list[Any]:
-    """Return values that change when the files of a network are replaced under the same name."""
-    if not Path(name).is_dir():
-        # The folder of a download is named after its commit.
-        return [name, Path(str(try_to_load_from_cache(name, "config.json"))).parent.name]
-    files = sorted(file for file in Path(name).resolve().iterdir() if file.is_file())
-    return [(str(file), file.stat().st_size, file.stat().st_mtime_ns) for file in files]
-
-
 def _build_cache_key(kind: str, name: str, key: Sequence[bytes]) -> list[bytes]:
-    """Return the key under which one kind of a network's results is cached."""
-    return [json.dumps([kind, _describe_version(name)]).encode(), *key]
+    """Return the cache key of a network's result, which changes if its files are replaced."""
+    if Path(name).is_dir():
+        files = sorted(file for file in Path(name).resolve().iterdir() if file.is_file())
+        version = [(str(file), file.stat().st_size, file.stat().st_mtime_ns) for file in files]
+    else:  # The folder of a download is named after its commit.
+        version = [name, Path(str(try_to_load_from_cache(name, "config.json"))).parent.name]
+    return [json.dumps([kind, version]).encode(), *key]

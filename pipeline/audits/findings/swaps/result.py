@@ -11,8 +11,8 @@ import pyarrow as pa
 from ....analysis.statistics.intervals import estimate_mean
 from ....core.system.counts import format_count
 from ..base.paired_tests import PairedShortcut, add_p_values
-from ..effects.impact import Impact
 from ..effects.paired import LOG_ODDS_DECIMALS, Effect, estimate_effect
+from ..effects.stress import Impact
 from ..effects.wording import Wording, format_log_odds, format_percent
 from ..manifest import KindRecord, Manifest
 from ..rows import CELLS_PER_SIDE, FAMILYWISE_ALPHA

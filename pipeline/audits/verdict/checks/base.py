@@ -1,4 +1,4 @@
-"""The interface of a check, what it can need, and the result that every output reads."""
+"""The interface of a check, what it can need and show, and the result that every output reads."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
@@ -19,6 +19,8 @@ Section = Literal["How good is it?", "Where does it fail?", "Why?"]
 
 Need = Callable[[Measurements], str]
 """Returns a sentence on what a verdict lacks, or an empty string."""
+
+N_PICTURES = 3
 
 
 class Picture(NamedTuple):
@@ -215,3 +217,25 @@ def needs_descriptions(verdict: Measurements) -> str:
     """
     missing = f"The images have not been searched for groups. Run {EVIDENCE.job} to add that."
     return needs_labels(verdict) or (missing if verdict.columns is None else "")
+
+
+def show_mistakes(verdict: Measurements, mistakes: Sequence[ImageName]) -> list[Picture]:
+    """Return pictures of the first few mistakes, captioned with their labels and predictions."""
+    images, pictures = verdict.labelled, []
+    for image in mistakes[:N_PICTURES]:
+        index = images.names.index(image)
+        label, prediction = (
+            verdict.stored.quote_class(int(class_n[index]))
+            for class_n in (images.label_n, images.outcomes.prediction_n)
+        )
+        is_simple = not verdict.is_multi_label
+        pictures.append(
+            Picture(image, f"labelled {label}, predicted {prediction}" if is_simple else "mistake")
+        )
+    return pictures
+
+
+def show_misses(verdict: Measurements, label: int) -> list[Picture]:
+    """Return captioned pictures of the first few misclassified images of a class."""
+    confusions = (entry for entry in verdict.confusions if entry.label == label)
+    return show_mistakes(verdict, [x for entry in confusions for x in entry.images[:N_PICTURES]])

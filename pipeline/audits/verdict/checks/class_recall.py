@@ -9,8 +9,7 @@ from ....core.system.counts import format_count
 from ..advice import advise_on_threshold
 from ..measurements import Measurements
 from ..statements import Statement
-from .base import Check, CheckResult, Problem, needs_labels
-from .pictures import show_misses
+from .base import Check, CheckResult, Problem, needs_labels, show_misses
 from .severity import MIN_BLOCKING_COST
 
 MAX_WEAK_RECALL = 1 - MIN_BLOCKING_COST

@@ -13,8 +13,7 @@ from ..failure_groups import FailureGroup, count_detectable_mistakes
 from ..group_kinds import list_directed_findings
 from ..measurements import Measurements
 from ..statements import Statement, truncate_statements
-from .base import Check, CheckResult, Problem, needs_descriptions
-from .pictures import show_mistakes
+from .base import Check, CheckResult, Problem, needs_descriptions, show_mistakes
 from .severity import MIN_BLOCKING_SHARE, Harm
 
 MIN_UNITS = 40

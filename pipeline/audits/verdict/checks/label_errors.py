@@ -12,8 +12,7 @@ from ....core.system.counts import format_count, format_subject
 from ...findings.first_pass.duplicates import find_conflicting_copies
 from ..measurements import Measurements
 from ..statements import Statement
-from .base import Check, CheckResult, Example, Gallery, Picture, Problem, needs_labels
-from .pictures import N_PICTURES
+from .base import N_PICTURES, Check, CheckResult, Example, Gallery, Picture, Problem, needs_labels
 from .severity import MIN_BLOCKING_SHARE
 
 MIN_RISKY_SHARE = 0.02

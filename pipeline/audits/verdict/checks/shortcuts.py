@@ -31,8 +31,7 @@ from ...findings.swaps.edge import Edge as EdgeKind
 from ..failure_groups import FailureGroup
 from ..measurements import Measurements
 from ..statements import MAX_LISTED_ENTRIES, Statement, truncate_statements
-from .base import Check, CheckResult, Picture, Problem
-from .pictures import N_PICTURES
+from .base import N_PICTURES, Check, CheckResult, Picture, Problem
 from .severity import Harm
 from .unconfirmed import FlipBound, bound_paired_tests, bound_trials, judge_bounds
 
@@ -79,7 +78,10 @@ class ShortcutCheck(Check):
             if finding.id in ids:
                 by_subject.setdefault(finding.wording.subject, []).append(finding)
         if not by_subject:
-            if reason := self._explain_budget(stored) or self.explain_gap(stored):
+            unreached = describe_unreached_tests(stored.manifest)
+            if phrases := [unreached[step] for step in self.steps if step in unreached]:
+                result = CheckResult(reason=f"The budget did not cover {' or '.join(phrases)}.")
+            elif reason := self.explain_gap(stored):
                 result = CheckResult(reason=reason)
             else:
                 result = judge_bounds(verdict, self.subject, self.bound_effects(verdict))
@@ -89,11 +91,6 @@ class ShortcutCheck(Check):
             problems=[_weigh_findings(verdict, findings) for findings in by_subject.values()],
             details=truncate_statements(details, "findings.csv"),
         )
-
-    def _explain_budget(self, stored: StoredFindings) -> str:
-        unreached = describe_unreached_tests(stored.manifest)
-        phrases = [unreached[step] for step in self.steps if step in unreached]
-        return f"The budget did not cover {' or '.join(phrases)}." if phrases else ""
 
 
 class Backgrounds(ShortcutCheck):

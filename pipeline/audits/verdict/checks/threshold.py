@@ -10,8 +10,7 @@ from ..advice import advise_on_threshold
 from ..measurements import Measurements
 from ..statements import MAX_LISTED_CLASSES, Statement
 from ..thresholds import MIN_CLASS_UNITS, ThresholdGain
-from .base import Check, CheckResult, Problem, needs_labels
-from .pictures import show_misses
+from .base import Check, CheckResult, Problem, needs_labels, show_misses
 from .severity import MIN_BLOCKING_SHARE, Harm
 
 
@@ -32,7 +31,9 @@ class Threshold(Check):
         gains, reason = verdict.thresholds, ""
         n_labels = len(verdict.labelled.outcomes.list_thresholded_classes())
         is_wrong = any(not gain.is_trade_off for gain in gains)
-        max_gain = _bound_gain(verdict)
+        assert verdict.overall is not None
+        max_gain = max((gain.max_gain for gain in verdict.threshold_estimates), default=1.0)
+        max_gain = max(0.0, min(max_gain, 1 - verdict.overall.low))  # No gain exceeds the error.
         could_miss = f"a better threshold that adds {max_gain:.0%} to the true accuracy"
         if verdict.confusions and len(verdict.threshold_estimates) < n_labels and not is_wrong:
             reason = f"A threshold needs {MIN_CLASS_UNITS} independent images on each side."
@@ -50,13 +51,6 @@ class Threshold(Check):
     def build_record(self, verdict: Measurements) -> Mapping[str, Any]:
         """Return the key `better_thresholds`."""
         return {"better_thresholds": [gain._asdict() for gain in verdict.thresholds]}
-
-
-def _bound_gain(verdict: Measurements) -> float:
-    """Return the most accuracy that another threshold could gain, which is at most the error."""
-    assert verdict.overall is not None
-    max_gain = max((gain.max_gain for gain in verdict.threshold_estimates), default=1.0)
-    return max(0.0, min(max_gain, 1 - verdict.overall.low))
 
 
 def _weigh_threshold(verdict: Measurements, gain: ThresholdGain) -> Problem:

@@ -29,7 +29,7 @@ from ....core.components.user_code.versions import name_function
 from ....data import Sample
 from ....data.annotations.frames import are_fractions
 from ....inference.game.outputs import THRESHOLD_RULE
-from ....inference.masking.colour_use import list_colour_needs
+from ....inference.masking.pixel_masking import list_colour_needs
 from ....models import Model
 from ....models.preprocessing import CHANNELS_KEY
 

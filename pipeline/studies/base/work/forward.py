@@ -8,15 +8,11 @@ from torch import Tensor
 from ....inference.engine import ForwardCounter, ObjectRows
 from ....inference.engine.device import to_device, to_host
 from ....inference.masking import WholeImageProgram, count_image_tokens
+from ....inference.masking.batch_budget import stack_on_device
 from ....models import Model
 
 CPU_BUDGET_FACTOR = 3
 """On a CPU, an image counts this many times against the engine's batch budget."""
-
-
-def stack_on_device(model: Model, pieces: list[ObjectRows]) -> Tensor:
-    """Return the images of a batch as a new tensor on the device. They may be there already."""
-    return torch.stack([to_device(image, model.device) for piece in pieces for image in piece])
 
 
 class SmallBatchProgram(WholeImageProgram):

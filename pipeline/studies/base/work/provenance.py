@@ -47,10 +47,7 @@ def build_provenance(
         "versions": versions,
         "working_directory": os.getcwd(),
     }
-    by_method = {
-        "explained_outputs": _list_explained_outputs(work),
-        "read_layers": _list_read_layers(work),
-    }
+    by_method = _describe_methods(work)
     parts = []
     for results in group_by_scoring(work.list_results()):
         part = shared | describe_results(results, settings) | {"draws": list(results[0].draws)}
@@ -79,20 +76,15 @@ def describe_class_names(work: Work) -> list[str] | str | None:
     return names
 
 
-def _list_explained_outputs(work: Work) -> dict[str, str]:
-    """Return what each method explains. Some studies have no attribution methods."""
-    methods = getattr(work, "methods", None)
-    pairs = methods.items() if isinstance(methods, Mapping) else ()
-    return {name: get_explained_output(method, work.model) for name, method in pairs}
-
-
-def _list_read_layers(work: Work) -> dict[str, list[str]]:
-    """Return the layers of the methods that read any. A run refuses unsuitable layers."""
-    methods, layers = getattr(work, "methods", None), {}
+def _describe_methods(work: Work) -> dict[str, dict[str, Any]]:
+    """Return what each method explains, and any layers that it reads. Some studies have none."""
+    methods, outputs, layers = getattr(work, "methods", None), {}, {}
     for name, method in methods.items() if isinstance(methods, Mapping) else ():
-        with suppress(UsageError):
-            layers[name] = list_read_layers(method, work.model)
-    return {name: own for name, own in layers.items() if own}
+        outputs[name] = get_explained_output(method, work.model)
+        with suppress(UsageError):  # A run refuses unsuitable layers.
+            if own := list_read_layers(method, work.model):
+                layers[name] = own
+    return {"explained_outputs": outputs, "read_layers": layers}
 
 
 def _to_json_types(value: Any) -> Any:

@@ -23,14 +23,4 @@ CUE_TYPES: dict[str, type[Cue]] = {
 }
 """The class of each kind. The keys are stored in the column `objective` of a trial's row."""
 
-__all__ = [
-    "CUE_TYPES",
-    "ColourCast",
-    "Cue",
-    "FixedMark",
-    "ImageBatch",
-    "MovingMark",
-    "ObjectColour",
-    "ObjectPosition",
-    "OverlaidPattern",
-]
+__all__ = ["CUE_TYPES", "Cue", "ImageBatch"]
