@@ -271,16 +271,15 @@ class _TaskBuilder:
         for objective, scored in scored_orders.items():
             if isinstance(scored, Exception):
                 raise scored
-            evaluations = scored.columns["evaluations"]
+            columns = scored.columns
             attributions[objective] = replace(
-                scored.attribution, evaluations=evaluations, full_heat_HW=None
+                scored.attribution, evaluations=columns["evaluations"], full_heat_HW=None
             )
-            values = {
-                x: value for x in CURVE_COLUMNS if (value := scored.columns.get(x)) is not None
-            }
-            curves[objective] = Curve(**values | {"order": list(map(int, scored.columns["order"]))})
-            if (own_value_N := scored.columns["own_value"]) is not None:
-                order, interaction = scored.attribution.order, scored.columns["interaction"]
+            values = {x: columns[x] for x in CURVE_COLUMNS if columns.get(x) is not None}
+            values["order"] = list(map(int, columns["order"]))
+            curves[objective] = Curve(**values)
+            if (own_value_N := columns["own_value"]) is not None:
+                order, interaction = scored.attribution.order, columns["interaction"]
                 gains[objective] = split_step_gains(order, objective, own_value_N, interaction)
         regions_HW = session.regions_HW.numpy()
         regions_HW = regions_HW.astype(np.min_scalar_type(int(regions_HW.max())))

@@ -301,7 +301,7 @@ class Shards(ShardClasses, ShardSplits):
         """
         if self.exif is None:
             reading = "upright"
-        elif _get_image_extensions(index) - {"jpg", "jpeg"}:
+        elif set(index.extensions).intersection(IMAGE_EXTENSIONS) - {"jpg", "jpeg"}:
             reading = "levels"
         else:
             reading = ""
@@ -359,11 +359,6 @@ def _hash_content(
     for name, content in members.items():
         digest.update(f"{name} {len(content)} ".encode() + content)
     return digest.hexdigest()
-
-
-def _get_image_extensions(index: ShardIndex) -> set[str]:
-    """Return the image extensions that occur in a shard."""
-    return set(index.extensions) & set(IMAGE_EXTENSIONS)
 
 
 def _describe_missing_image(extensions: Collection[str]) -> str:

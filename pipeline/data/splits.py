@@ -1,6 +1,5 @@
 """Tell the training split of a dataset from its held-out splits."""
 
-from collections.abc import Collection
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -58,7 +57,8 @@ def find_splits(data: Shards) -> Splits:
         and not has_roles
         and (data.split_column or find_fold_column({column: names}))
     ):
-        return _divide_folds(names, data.split, column)
+        folds = choose_split_names(names, data.split) if data.split else names
+        return Splits(SPLIT_SEPARATOR.join(sorted(names - folds)) or None, sorted(folds), column)
     held_out = sorted(names.difference(training), key=_rank_held_out)
     return Splits(SPLIT_SEPARATOR.join(training) or None, held_out)
 
@@ -67,12 +67,6 @@ def has_labels(data: Shards, split: str) -> bool:
     """Return whether a split has labels, which the test split of a competition lacks."""
     chosen = replace(data, split=split, **dict.fromkeys(SELECTION_SETTINGS))
     return bool((replace(chosen, limit=N_PROBED_LABELS).read_labels() >= 0).any())
-
-
-def _divide_folds(folds: Collection[str], split: str | None, column: str) -> Splits:
-    held_out = choose_split_names(folds, split) if split else set(folds)
-    training = SPLIT_SEPARATOR.join(sorted(set(folds) - held_out))
-    return Splits(training or None, sorted(held_out), column)
 
 
 def _rank_held_out(name: str) -> tuple[bool, bool, bool, int, str]:

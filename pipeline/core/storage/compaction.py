@@ -1,6 +1,6 @@
 """Remove duplicate rows, merge small parts into large ones, and unite the parts of several metrics.
 
-The caller must hold the lock of the run directory. `replacement` makes each step safe to interrupt.
+The caller must hold the lock of the run directory. `rewrite` makes each step safe to interrupt.
 """
 
 import json
@@ -18,7 +18,7 @@ from . import parts
 from .directory import RunDir
 from .footers import split_footer
 from .provenance import find_owners, list_fingerprints
-from .replacement import recover_rewrite, remove_rows_from_part, replace_parts
+from .rewrite import recover_rewrite, remove_rows_from_part, replace_parts
 
 
 @dataclass(frozen=True)

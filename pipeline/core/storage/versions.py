@@ -21,7 +21,7 @@ from . import parts
 from .directory import RunDir
 from .extracts import extract_rows, name_methods
 from .provenance import list_fingerprints
-from .replacement import recover_rewrite, replace_parts
+from .rewrite import recover_rewrite, replace_parts
 from .scope import RunView
 
 

@@ -17,7 +17,7 @@ from . import parts, staging
 from .directory import RunDir
 from .footers import build_footer
 from .provenance import select_provenances
-from .replacement import REWRITE_PLAN_FILE, recover_rewrite
+from .rewrite import REWRITE_PLAN_FILE, recover_rewrite
 from .staging import FencedError
 
 ROWS_PER_PART = 4096

@@ -17,7 +17,7 @@ import pyarrow as pa
 
 from ...core.storage import parts
 from ...core.storage.files import TEMPORARY_NAME_PATTERN
-from ...core.storage.replacement import remove_rows_from_part
+from ...core.storage.rewrite import remove_rows_from_part
 from ...core.system.counts import format_count
 from ...core.system.progress_bars import show_progress
 from ...errors import RunError, UsageError

@@ -120,7 +120,9 @@ def interpret_label_column(cells: Mapping[str, int], *, names_only: bool = False
     are_codes = all(len(name) <= _MAX_CODE_LETTERS for name in names)
     if unclear := [cell for cell in missing if are_codes and cell.casefold() == "na"]:
         raise AmbiguousLabelError(unclear[0], "a class name, or an empty cell for a missing label")
-    index, class_names = _number_alphabetically(labels)
+    class_names = sorted(set(map(flatten_whitespace, labels)))
+    label_by_name = {name: label for label, name in enumerate(class_names)}
+    index = {cell: label_by_name[flatten_whitespace(cell)] for cell in labels}
     return LabelColumn(unlabelled | index, class_names)
 
 
@@ -133,14 +135,6 @@ def _build_mixed_labels_error(
     earlier, later = sorted((first_number, first_name), key=first_lines.__getitem__)
     kind = "a class index" if earlier == first_number else "a class name"
     return AmbiguousLabelError(later, f"{kind} like {earlier!r} on line {first_lines[earlier]}")
-
-
-def _number_alphabetically(cells: Sequence[str]) -> tuple[dict[str, int], list[str]]:
-    """Treat table cells as class names, and return each cell's index and the sorted names."""
-    name_by_cell = {cell: flatten_whitespace(cell) for cell in cells}
-    class_names = sorted(set(name_by_cell.values()))
-    label_by_name = {name: label for label, name in enumerate(class_names)}
-    return {cell: label_by_name[name] for cell, name in name_by_cell.items()}, class_names
 
 
 def group_similar_names(names: Sequence[str]) -> list[list[str]]:

@@ -41,7 +41,8 @@ def load_checkpoint_file(path: str) -> Any:
         raise MultilineUsageError(f"{prefix}: {advice}")
     try:
         if path.endswith(INDEX_SUFFIX):
-            return _load_sharded_checkpoint(Path(path))
+            shards = [load_checkpoint_file(str(file)) for file in list_shard_files(Path(path))]
+            return dict(ChainMap(*shards))
         if is_safetensors(path):
             return _load_safetensors(path)
         kind = detect_torch_file_kind(path)
@@ -85,12 +86,6 @@ def _load_safetensors(path: str) -> dict[str, torch.Tensor]:
         if not any(file.read()):
             raise ValueError("it ends in zeros, like an unfinished download")
     return tensors
-
-
-def _load_sharded_checkpoint(index_path: Path) -> dict[str, Any]:
-    """Load and merge all files that an index lists."""
-    shards = [load_checkpoint_file(str(file)) for file in list_shard_files(index_path)]
-    return dict(ChainMap(*shards))
 
 
 class _ObjectPlaceholder:

@@ -16,7 +16,6 @@ from pixel_quorum.core.storage import (
     CommittedIndex,
     RunDir,
     parts,
-    replacement,
     rewrite,
 )
 from pixel_quorum.core.storage.compaction import PartSizeLimit, compact_parts
@@ -124,7 +123,7 @@ def check_rewrite_plan(tmp_path, content) -> None:
     run = write_run(tmp_path, PART)
     run.write(run.path("staging", "results", "rewrite.json"), content)
     try:
-        replacement.recover_rewrite(run)
+        rewrite.recover_rewrite(run)
     except UsageError:
         assert len(run.list_parts()) == 2
 

@@ -12,7 +12,6 @@ from pixel_quorum.core.storage import (
     RunDir,
     Writer,
     directory,
-    replacement,
     rewrite,
 )
 from pixel_quorum.core.storage.compaction import PartSizeLimit, compact_parts, find_duplicate_rows
@@ -105,8 +104,8 @@ def test_rewrite_killed_at_any_step_loses_no_rows(operation, after, kill_at, tmp
             patch.undo()
             # This precedes recovery.
             assert [row for row in read_rows(run) if row["status"] == "ok"] == ok_rows
-            replacement.recover_rewrite(run)
-            replacement.recover_rewrite(run)
+            rewrite.recover_rewrite(run)
+            rewrite.recover_rewrite(run)
             assert [row for row in read_rows(run) if row["status"] == "ok"] == ok_rows
             assert "rewrite.json" not in run.list_names("staging", "results")
             operation(run)
@@ -177,7 +176,7 @@ def test_invalid_rewrite_plan_is_rejected(tmp_path):
     for content in (b"{", b"[]", b'{"old": ["../../x"], "new": []}', b'{"old": [1], "new": []}'):
         run.write(run.path("staging", "results", "rewrite.json"), content)
         with pytest.raises(UsageError, match=r"rewrite.json is not a valid rewrite plan"):
-            replacement.recover_rewrite(run)
+            rewrite.recover_rewrite(run)
 
 
 def test_an_ok_row_wins_over_a_failed_one(tmp_path):
