@@ -20,6 +20,7 @@ from torch import nn
 from ..core.facts import GIVEN, Source
 from ..core.system.error_messages import end_sentence, format_one_line
 from ..core.system.torch_state import seed_host_generator
+from ..data.classes.class_matching import N_IMAGENET_CLASSES
 from ..errors import UsageError
 from .downloads import describe_hub_error, silence_hub_requests
 from .loading import count_last_outputs, hash_weights, prepare_model
@@ -38,12 +39,7 @@ from .transformers_utils import drop_placeholder_names
 from .weight_files.adapters import Adapter
 from .weight_files.checkpoint_copies import CheckpointCopy
 from .weight_files.loading_code import format_call
-from .weight_files.release_files import (
-    HUB_WEIGHTS_FILES,
-    N_IMAGENET_CLASSES,
-    FileRelease,
-    find_file_release,
-)
+from .weight_files.release_files import HUB_WEIGHTS_FILES, FileRelease, find_file_release
 from .weight_files.weight_matching import (
     WeightsMismatchError,
     has_all_tensors,

@@ -16,6 +16,7 @@ from torchvision.models import WeightsEnum, get_model, get_model_weights, list_m
 
 from ..core.system.error_messages import end_sentence, format_one_line
 from ..core.system.torch_state import seed_host_generator
+from ..data.classes.class_matching import N_IMAGENET_CLASSES
 from ..errors import UsageError
 from .classifier_head import find_classifier_path
 from .downloads import hold_process_lock
@@ -35,7 +36,6 @@ from .tasks.torchvision_detectors import TorchvisionDetector
 from .weight_files.checkpoint_copies import CheckpointCopy
 from .weight_files.loading_code import format_call
 from .weight_files.release_files import (
-    N_IMAGENET_CLASSES,
     RENORMALISING_NETWORKS,
     FileRelease,
     find_file_release,

@@ -226,8 +226,6 @@ def read_stored_dtypes(location: str, revision: str) -> set[torch.dtype]:
     """
     directory = Path(location)
     if not directory.is_dir():
-        from huggingface_hub import try_to_load_from_cache
-
         config_path = try_to_load_from_cache(location, "config.json", revision=revision)
         if not isinstance(config_path, str):
             return set()

@@ -192,9 +192,7 @@ def _target_layers(config: Any, layer_by_saved_name: Mapping[str, str]) -> None:
 def _translate_name(network: Any, name: str) -> str:
     """Return the name that a tensor of an adapter's base model has in this network."""
     if not is_transformers_model(network):
-        return name.removeprefix(
-            "timm_model."
-        )  # transformers wraps a timm network under this name.
+        return name.removeprefix("timm_model.")  # transformers keeps a timm network there.
     from transformers.conversion_mapping import get_model_conversion_mapping
     from transformers.core_model_loading import WeightRenaming, rename_source_key
 

@@ -213,7 +213,7 @@ def _strip_prefix(
     provided = {_remove_compile_marker(name): tensor for name, tensor in provided.items()}
     prefix = _find_prefix(expected, provided, source)
     outside = {name: tensor for name, tensor in provided.items() if not name.startswith(prefix)}
-    selected = _select_below_prefix(provided, prefix)
+    selected = select_below_prefix(provided, prefix)
     own_names = (_find_own_name(name, expected, selected) for name in selected)
     return dict(zip(own_names, selected.values(), strict=True)), outside
 
@@ -230,7 +230,7 @@ def _remove_compile_marker(name: str) -> str:
     return ".".join(part for part in name.split(".") if part != "_orig_mod")
 
 
-def _select_below_prefix(state: StateDict, prefix: str) -> dict[str, Tensor]:
+def select_below_prefix(state: StateDict, prefix: str) -> dict[str, Tensor]:
     """Return the tensors whose names start with `prefix`, under their names without it."""
     return {
         name.removeprefix(prefix): tensor
@@ -401,7 +401,7 @@ def _guess_prefixes(state: StateDict) -> Iterator[str]:
     prefix = ""
     for _ in range(MAX_PREFIX_ATTEMPTS):
         yield prefix
-        names = _select_below_prefix(state, prefix)
+        names = select_below_prefix(state, prefix)
         next_parts = Counter("".join(name.partition(".")[:2]) for name in names)
         prefix += next_parts.most_common(1)[0][0]
 
@@ -417,7 +417,7 @@ def _translate_names(network: Any, state: StateDict, prefix: str) -> dict[str, T
             loaded, loading_info = type(network).from_pretrained(
                 None,
                 config=network.config,
-                state_dict=_select_below_prefix(state, prefix),
+                state_dict=select_below_prefix(state, prefix),
                 ignore_mismatched_sizes=True,
                 output_loading_info=True,
                 dtype=torch.float32,

@@ -16,7 +16,7 @@ from ...errors import UsageError
 from ..settings import Plugins
 from ..transformers_utils import is_transformers_model
 from .checkpoint_files import load_checkpoint_file
-from .weight_matching import load_matching_weights, load_transformers_weights
+from .weight_matching import load_matching_weights, load_transformers_weights, select_below_prefix
 
 logger = logging.getLogger(__name__)
 
@@ -198,14 +198,8 @@ def _select_by_key(
     """
     if key in state_dicts:
         return state_dicts[key]
-    prefix = f"{key}."
     for state in state_dicts.values():
-        selected = {
-            name.removeprefix(prefix): tensor
-            for name, tensor in state.items()
-            if name.startswith(prefix)
-        }
-        if selected:
+        if selected := select_below_prefix(state, f"{key}."):
             return selected
     name_prefixes = dict.fromkeys(
         name.partition(".")[0] for state in state_dicts.values() for name in state
