@@ -73,7 +73,7 @@ class Robust(Component, place="moxi_robust"):
 
     masking: Masking = STRONG_BLUR  # The second masking.
     # The random splits for each player. A split takes two forward passes. With 0.9, 49 players take
-    # 299 passes instead of 349, and the orders lose about 0.005 of quality under other maskings.
+    # 299 passes instead of 349, and the orders lose about 0.004 of quality under other maskings.
     samples: float = setting(1.4, above(0))
     # The weight of the mean importance of a player's neighbours.
     smoothing: float = setting(0.3, at_least(0))
