@@ -14,7 +14,6 @@ import numpy as np
 
 from ..core.storage import Storage, parts
 from ..core.storage.outdated import SCOPE_FOLDER
-from ..core.storage.provenance import StoredSettings
 from ..core.storage.selections import Selection
 from ..core.system.command_caches import cache_for_command
 from ..errors import UsageError
@@ -65,7 +64,7 @@ def _load(run: Storage) -> list[EarlierRequest]:
             if name.endswith(".parquet") and not name.startswith("."):
                 rows = parts.read_table(run.fs, run.path(folder, name), ["shard", "key"], {})
                 images, _ = parts.find_distinct_rows(rows, ["shard", "key"])
-                for stored in map(StoredSettings.parse, parts.get_provenances(rows)):
+                for stored in parts.parse_settings(rows):
                     images_by_request.setdefault(_identify(stored.dataset), set()).update(images)
     # The files of a command lack the images that were reused, and those that it did not reach.
     for dataset, images in iter_last_requests(

@@ -22,7 +22,7 @@ from ...migrations.provenance import upgrade_provenance
 from ..system.credentials import list_secret_values, redact_secrets
 from ..system.error_messages import format_one_line
 from .footers import OTHERS_KEY, build_footer, split_footer
-from .provenance import select_provenances
+from .provenance import StoredSettings, select_provenances
 
 METADATA_KEY = b"pixel_quorum"
 MIN_ROWS_PER_GROUP = 128
@@ -58,6 +58,11 @@ def encode_metadata(metadata: Mapping[str, Any]) -> bytes:
 def get_provenances(rows: pa.Table) -> list[dict[str, Any]]:
     """Return the provenances that a table carries."""
     return split_footer(json.loads(rows.schema.metadata[METADATA_KEY]))
+
+
+def parse_settings(rows: pa.Table) -> list[StoredSettings]:
+    """Return the typed view of the provenances that a table carries."""
+    return list(map(StoredSettings.parse, get_provenances(rows)))
 
 
 def set_provenances(rows: pa.Table, provenances: Sequence[Mapping[str, Any]]) -> pa.Table:
