@@ -1,6 +1,7 @@
 """Fine-tune a small network on identities of CelebA, and measure SMDL's Table 1 with it.
 
     python -m benchmarks.faces /data/celeba
+    python -m benchmarks.faces /data/celeba --like-paper
 
 The folder holds `img_align_celeba/` and `identity_CelebA.txt`, and may be a partial copy. The
 network learns the 200 people with the most images, and every fifth image of a person is held out.
@@ -12,13 +13,18 @@ hide pixels in black, and both curves take 10 steps under grey. The paper's 28 x
 groups, and ours form 28. We use our LIME. The lines with "shrunk" smooth SMDL's result for
 insertion as the authors do. On 49 patches, `moxi_fast` leads HSIC with SMDL, the paper's best row,
 by 0.083 [0.044, 0.117] for insertion and 0.041 [0.014, 0.066] for deletion.
+
+`--like-paper` takes the paper's 98 groups. Its network flattens the last feature map instead of
+averaging it, as ArcFace does, so that the head knows where a feature lies.
 """
 
 import argparse
 import json
 import sys
 from collections import defaultdict
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import timm
 import torch
@@ -29,7 +35,7 @@ from torch import Tensor, nn
 from torchvision.transforms import v2
 
 from benchmarks.reproduction.running import plan_measurement
-from benchmarks.reproduction.smdl import define_face_table
+from benchmarks.reproduction.smdl import define_face_table, define_fine_face_table
 from benchmarks.reproduction.summary import format_results, summarize_line
 
 MODEL = "mobilenetv3_large_100.ra_in1k"
@@ -38,6 +44,7 @@ HELD_OUT_EVERY = 5
 SIDE = 112
 FACE_BOX = (25, 57, 153, 185)
 """The square around the face in an aligned image of 178 x 218 pixels."""
+N_EMBEDDING_FEATURES = 256
 EPOCHS, BATCH_SIZE, LEARNING_RATE = 6, 32, 2e-3
 
 
@@ -69,10 +76,26 @@ def read_split(people: list[list[Path]], *, is_held_out: bool) -> tuple[Tensor, 
     return pixels_NCHW / 127.5 - 1, torch.tensor([label for _, label in faces])
 
 
-def train_network(faces_NCHW: Tensor, label_N: Tensor) -> nn.Module:
+def build_flattening_network(num_classes: int, pretrained: bool = False) -> nn.Module:
+    """Build the network of `--like-paper`, whose embedding has weights for each position."""
+    network: Any = timm.create_model(MODEL, pretrained=pretrained)
+    body = nn.Sequential(network.conv_stem, network.bn1, network.blocks)
+    with torch.no_grad():
+        n_features = body.eval()(torch.zeros(1, 3, SIDE, SIDE)).numel()
+    return nn.Sequential(
+        body.train(),
+        nn.Flatten(),
+        nn.Linear(n_features, N_EMBEDDING_FEATURES),
+        nn.BatchNorm1d(N_EMBEDDING_FEATURES),
+        nn.Linear(N_EMBEDDING_FEATURES, num_classes),
+    )
+
+
+def train_network(faces_NCHW: Tensor, label_N: Tensor, flattens: bool) -> nn.Module:
     """Fine-tune all layers. No augmentation hides pixels, because that could favour a masking."""
     torch.manual_seed(0)
-    network = timm.create_model(MODEL, pretrained=True, num_classes=int(label_N.max()) + 1)
+    build = build_flattening_network if flattens else partial(timm.create_model, MODEL)
+    network = build(num_classes=int(label_N.max()) + 1, pretrained=True)
     network = network.to(memory_format=torch.channels_last)  # type: ignore[call-overload]
     augment = v2.Compose([v2.RandomHorizontalFlip(), v2.RandomCrop(SIDE, 4, padding_mode="edge")])
     batches = [
@@ -89,10 +112,10 @@ def train_network(faces_NCHW: Tensor, label_N: Tensor) -> nn.Module:
     return network.eval()
 
 
-def prepare_model_and_faces(root: Path, out: Path) -> dict[str, float]:
+def prepare_model_and_faces(root: Path, out: Path, flattens: bool) -> dict[str, float]:
     """Write the weights and a tar with one held-out face per person, and return the accuracy."""
     people = list_people(root)
-    network = train_network(*read_split(people, is_held_out=False))
+    network = train_network(*read_split(people, is_held_out=False), flattens)
     weights = {name: tensor.contiguous() for name, tensor in network.state_dict().items()}
     save_file(weights, out / "faces.safetensors")
     with webdataset.TarWriter(str(out / "faces.tar")) as tar:
@@ -101,7 +124,8 @@ def prepare_model_and_faces(root: Path, out: Path) -> dict[str, float]:
     faces_NCHW, label_N = read_split(people, is_held_out=True)
     with torch.inference_mode():
         logits_NK = torch.cat([network(batch) for batch in faces_NCHW.split(BATCH_SIZE)])
-    return {"accuracy": float((logits_NK.argmax(1) == label_N).float().mean()), "n": len(label_N)}
+    accuracy = float((logits_NK.argmax(1) == label_N).float().mean())
+    return {"accuracy": accuracy, "n": len(label_N), "people": len(people)}
 
 
 def main() -> None:
@@ -111,25 +135,33 @@ def main() -> None:
     )
     parser.add_argument("celeba", type=Path, help="The folder of CelebA.")
     parser.add_argument("overrides", nargs="*", metavar="key=value", help="A setting of the jobs.")
-    parser.add_argument("--images", type=int, help="The number of faces, instead of 50.")
+    parser.add_argument("--images", type=int, help="The number of faces, instead of the planned.")
+    parser.add_argument("--like-paper", action="store_true", help="Use 98 groups and positions.")
     parser.add_argument("--out", type=Path, default=Path("runs/faces"))
     options = parser.parse_intermixed_args()
-    out = options.out.resolve()
+    out = options.out.resolve() / ("flattened" if options.like_paper else "averaged")
     out.mkdir(parents=True, exist_ok=True)
     if not (record := out / "accuracy.json").exists():
-        record.write_text(json.dumps(prepare_model_and_faces(options.celeba, out)), "utf-8")
+        held_out = prepare_model_and_faces(options.celeba, out, options.like_paper)
+        record.write_text(json.dumps(held_out), "utf-8")
     held_out = json.loads(record.read_bytes())
     print(f"The network recognises {held_out['accuracy']:.1%} of {held_out['n']} held-out faces.")
 
+    table, model = define_face_table(), ["model=timm", f"model.name={MODEL}"]
+    if options.like_paper:
+        table = define_fine_face_table()
+        model = [
+            *("model=module", "model.name=benchmarks.paper_claims.faces.build_flattening_network"),
+            *(f"+model.kwargs.num_classes={held_out['people']}", "plugins=[benchmarks]"),
+        ]
     settings = [
         *("dataset=webdataset", "dataset.name=faces", f"dataset.shards='{out / 'faces.tar'}'"),
-        *("model=timm", f"model.name={MODEL}", f"model.weights='{out / 'faces.safetensors'}'"),
+        *(*model, f"model.weights='{out / 'faces.safetensors'}'"),
         f"model.preprocessing.input_size=[3,{SIDE},{SIDE}]",
         "model.preprocessing.crop_pct=1.0",
         *(f"model.preprocessing.{name}=[0.5,0.5,0.5]" for name in ("mean", "std")),
         *options.overrides,
     ]
-    table = define_face_table()
     measurement = plan_measurement(table.lines, out, settings, options.images)
     failed_runs = measurement.compute_missing_rows()
     print(format_results(table.title, [summarize_line(measurement, line) for line in table.lines]))

@@ -24,13 +24,14 @@ SEED = 0
 def choose_images(image_list: ImageList, n: int, overrides: Sequence[str]) -> list[ImageId]:
     """Classify images in their random order until enough of them qualify.
 
-    Of the user's `overrides`, only those of the dataset and the model are used.
+    Of the user's `overrides`, only those of the dataset, the model and the plugins are used.
 
     Returns:
         The first `n` qualifying images, or all of them if the dataset has fewer. The result for a
         smaller `n` is a prefix of the result for a larger `n`.
     """
-    relevant = [item for item in overrides if item.lstrip("+").startswith(("dataset", "model"))]
+    groups = ("dataset", "model", "plugins")
+    relevant = [item for item in overrides if item.lstrip("+").startswith(groups)]
     arguments = ["dataset=imagenet", "methods=[random_0]", *image_list.model, *relevant]
     work = build(main_job.main.settings(arguments))
     predictions = _predict(work, shuffle_samples(work.data.index()))

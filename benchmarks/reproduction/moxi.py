@@ -9,13 +9,13 @@ sees hidden patches in the mean colour. Grad-CAM++ is missing, as in the authors
 is left out on ViT-B/16 because of its cost. The paper's Shapley values take 78,400 forward passes
 per image, so `moxi_shapley` has 49 patches, with exact and complete searches.
 
-The Vision Transformers are timm's `vit_tiny_patch16_224.augreg_in21k_ft_in1k` and
-`vit_base_patch16_224.augreg2_in21k_ft_in1k`. The authors load `WinKawaks/vit-tiny-patch16-224`, and
-we have not checked that its weights equal those of our ViT-T/16. These tables resize with timm's
-bicubic filter, whereas the authors' processor and the preset `moxi_fig3_vit_tiny` are bilinear.
+The Vision Transformers have timm's weights. The authors load `WinKawaks/vit-tiny-patch16-224` and
+`facebook/deit-tiny-patch16-224`, and we have not checked that these equal ours. These tables resize
+with timm's bicubic filter, whereas the authors' processor and the preset `moxi_fig3_vit_tiny` are
+bilinear.
 
-Fig. 6 is one point of the paper's curves, with ImageNet-C's fog of severity 5, and needs the extra
-`corruptions`. The orders are found with tokens removed, so no method has seen the fog.
+Fig. 6 is one point of the paper's curves, with ImageNet-C's corruptions of severity 5, and needs
+the extra `corruptions`. The orders are found with tokens removed, so no method has seen them.
 
 For Fig. 7, the paper trains a model for each number of classes, whereas we fit only a head.
 `--data` must hold an image of every ImageNet class, and 50 images of each class of Imagenette. An
@@ -26,6 +26,7 @@ so it has no verdict. Attention rollout does not read the head, so its order is 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from operator import itemgetter
 
 import torch
 
@@ -59,6 +60,7 @@ PUBLISHED_ACCURACIES: dict[str, dict[Objective, float]] = {
     "attention rollout": {"insertion": 0.04, "deletion": 0.79},
 }
 """The paper's text gives these for ViT-T/16, and none for other models."""
+CORRUPTIONS = ("fog", "gaussian_noise", "brightness", "motion_blur")
 COMMON_OVERRIDES = (
     *("dataset=imagenet", "players=patch14", "target=label"),
     *PLUGIN_OVERRIDES,
@@ -172,6 +174,12 @@ VIT_BASE = replace(
     n=50,
     baselines={"Grad-CAM": "gradcam_moxi", "attention rollout": "rollout_moxi"},
 )
+DEIT_TINY = replace(
+    VIT_TINY,
+    name="moxi_deit_tiny",
+    title="DeiT-T/16",
+    model=_choose_vit("deit_tiny_patch16_224.fb_in1k"),
+)
 RESNET18 = Subject(
     name="moxi_resnet18",
     title="ResNet-18",
@@ -213,6 +221,11 @@ def build_fig3_table(subject: Subject) -> PaperTable:
     return PaperTable(f"MoXI, Figs. 3 and 4: {subject.title}, with MoXI as the reference", lines)
 
 
+def _read_accuracy_at(objective: Objective, picks: int) -> Measure:
+    """Describe the accuracy of Fig. 3 at one step of a whole curve."""
+    return replace(ACCURACIES[objective], read=lambda row: row["top1"][picks])
+
+
 def _build_coarse_measures(objective: Objective) -> tuple[Measure, Measure]:
     """Describe the accuracy of Fig. 3 and the count of Fig. 4, for whole curves of 49 patches."""
     picks, is_insertion = COARSE_PICKS[objective], objective == "insertion"
@@ -224,7 +237,7 @@ def _build_coarse_measures(objective: Objective) -> tuple[Measure, Measure]:
 
     name = f"patches until {'right' if is_insertion else 'wrong'}"
     return (
-        replace(ACCURACIES[objective], read=lambda row: row["top1"][picks]),
+        _read_accuracy_at(objective, picks),
         Measure(name, objective, count_patches, within=(1, 49), digits=1),
     )
 
@@ -279,39 +292,48 @@ def build_deletion_check(n: int) -> PaperTable:
 
 
 def build_curves_table(n: int) -> PaperTable:
-    """Describe the whole curves of Fig. 3, which `aggregate` and `figures` draw from the run.
+    """Describe the whole curves of Fig. 3, which `aggregate` and `figures` draw from the runs.
 
     Both of MoXI's searches are those of `moxi_fast`, because an exact order takes 19,306 passes.
     """
-    methods = {"MoXI": "moxi_fast", **VIT_TINY.baselines, "random": "random_0"}
-    del methods["MoXI(-)"]
-    run = VIT_TINY.build_run([*methods.values()])
-    overrides = [override for override in run.overrides if not override.startswith("metrics")]
-    run = replace(run, name="moxi_curves", overrides=(*overrides, "metrics=[moxi]"), n=n)
-    lines = [
-        Line(label, replace(measure, name=f"mean accuracy, {measure.objective}"), Source(run, name))
-        for measure in (INSERTION_AUC, DELETION_AUC)
-        for label, name in methods.items()
-    ]
-    return PaperTable("MoXI, Fig. 3: the whole curves of ViT-T/16", lines)
+    claims = {"insertion": Claim("lower", high=0), "deletion": Claim("higher", low=0)}
+    lines = []
+    for subject in (VIT_TINY, DEIT_TINY):
+        run = subject.build_run(["moxi_fast", *subject.baselines.values()])
+        overrides = [override for override in run.overrides if not override.startswith("metrics")]
+        run = replace(run, name=f"{run.name}_curves", overrides=(*overrides, "metrics=[moxi]"), n=n)
+        moxi = Source(run, "moxi_fast")
+        for objective, picks in PICKS.items():
+            area = Measure(f"mean accuracy, {objective}", objective, itemgetter("value"), digits=2)
+            for measure in (area, _read_accuracy_at(objective, picks)):
+                lines.append(Line(f"{subject.title}: MoXI", measure, moxi, part=subject.name))
+                lines += [
+                    Line(label, measure, Source(run, name), moxi, claims[objective], subject.name)
+                    for label, name in subject.baselines.items()
+                ]
+    return PaperTable("MoXI, Fig. 3: the whole curves, with MoXI as the reference", lines)
 
 
 def build_fig6_table(n: int) -> PaperTable:
-    """Describe Fig. 6, in which patches are replaced by fog in the deletion orders of Fig. 3."""
-
-    def score_under_fog(source: Source) -> Source:
-        """Return the rows of the same orders under fog."""
-        overrides = (*source.run.overrides, "curve_maskings=[fog]")
-        run = replace(source.run, overrides=overrides, n=n)
-        return Source(run, source.method, {"curve_masking": "corruption(kind=fog)"})
-
-    measure = replace(ACCURACIES["deletion"], name="accuracy, 10% in fog")
-    moxi = score_under_fog(VIT_TINY.build_moxi_sources()["deletion"])
-    lines = [Line("MoXI", measure, moxi, part="moxi")]
-    lines += [
-        Line(label, measure, score_under_fog(source), moxi, Claim("higher", low=0))
-        for label, source in VIT_TINY.build_baseline_sources().items()
-    ]
+    """Describe Fig. 6, in which patches are corrupted in the deletion orders of Fig. 3."""
+    search = VIT_TINY.screened_deletion
+    run = VIT_TINY.build_run(
+        [search, *VIT_TINY.baselines.values()],
+        _limit_picks(search, "deletion"),
+        f"curve_maskings=[{','.join(CORRUPTIONS)}]",
+        "metrics.first_steps.insertion=1",  # The figure has no insertion curve.
+    )
+    run = replace(run, name="moxi_fig6", n=n)
+    lines = []
+    for kind in CORRUPTIONS:
+        measure = replace(ACCURACIES["deletion"], name=f"accuracy, 10% with {kind}")
+        where = {"curve_masking": f"corruption(kind={kind})"}
+        moxi = Source(run, search, where)
+        lines.append(Line("MoXI", measure, moxi, part="moxi"))
+        lines += [
+            Line(label, measure, Source(run, name, where), moxi, Claim("higher", low=0))
+            for label, name in VIT_TINY.baselines.items()
+        ]
     return PaperTable("MoXI, Fig. 6: ViT-T/16, with MoXI as the reference", lines)
 
 
@@ -365,7 +387,7 @@ TABLES = {
     "moxi_fig3_resnet18": build_fig3_table(RESNET18),
     "moxi_shapley": build_shapley_table(n=20),
     "moxi_deletion_check": build_deletion_check(n=20),
-    "moxi_curves": build_curves_table(n=20),
+    "moxi_curves": build_curves_table(n=30),
     "moxi_fig6": build_fig6_table(n=40),
     "moxi_fig7": build_fig7_table(),
 }

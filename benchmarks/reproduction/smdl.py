@@ -58,12 +58,14 @@ from pixel_quorum.curves.analysis.curve_readout import (
 
 CORRECT_IMAGES = ImageList(("model=resnet18",), is_correct)
 MISTAKES = ImageList(("model=resnet18",), is_mistake)
+FACES = ImageList((), is_correct)
 SEARCH = "smdl_no_confidence"
 N_MISTAKES = 100
 N_COSTLY = 30
 """The number of images for the baselines that cost most in their table."""
 N_DIVISIONS = 20
 N_FACES = 50
+N_FINE_FACES = 30
 
 
 class Baseline(NamedTuple):
@@ -171,16 +173,30 @@ def _define_shrunk_line(line: Line) -> Line:
     return replace(line, label=f"{line.label}, shrunk to 7 x 7", source=source)
 
 
+def _define_face_lines(baseline: Baseline, group_size: int) -> list[Line]:
+    """Return the changes of both AUCs, with the paper's 28 x 28 cells in groups of some size."""
+    settings = (f"players.size={group_size}", "metrics.smdl_iclr.insertion_steps=10")
+    run = _define_run(1, baseline, [SEARCH], "players.cells=28", *settings)
+    return _define_table1_lines(replace(run, images=FACES), baseline)
+
+
+def define_fine_face_table() -> PaperTable:
+    """Return Table 1's columns for CelebA with the paper's 98 groups, for its two largest gains."""
+    lines = [
+        line
+        for baseline in FACE_BASELINES[:2]
+        for line in _define_face_lines(baseline._replace(n=N_FINE_FACES), group_size=8)
+    ]
+    lines += [_define_shrunk_line(line) for line in lines if line.measure == INSERTION_AUC]
+    return PaperTable("SMDL, Table 1: recognised faces in 98 groups", lines)
+
+
 def define_face_table() -> PaperTable:
     """Return Table 1's columns for CelebA. `benchmarks.faces` gives the model and the images.
 
     The paper's 28 x 28 cells form 28 groups instead of 98, which takes a twelfth of the passes.
     """
-    faces, steps = ImageList((), is_correct), "metrics.smdl_iclr.insertion_steps=10"
-    lines = []
-    for baseline in FACE_BASELINES:
-        run = _define_run(1, baseline, [SEARCH], "players.cells=28", "players.size=28", steps)
-        lines += _define_table1_lines(replace(run, images=faces), baseline)
+    lines = [line for baseline in FACE_BASELINES for line in _define_face_lines(baseline, 28)]
     # Like SMDL, MoXI searches under black, and is scored under the mean colour.
     arguments = (
         "methods=[moxi_fast,random_0]",
@@ -188,7 +204,7 @@ def define_face_table() -> PaperTable:
         "metrics=[smdl_iclr]",
         "target=label",
     )
-    run = Run("moxi", arguments, faces, N_FACES)
+    run = Run("moxi", arguments, FACES, N_FACES)
     hsic_with_smdl = lines[-1].source
     lines += [_define_shrunk_line(line) for line in lines if line.measure == INSERTION_AUC]
     lines += [
