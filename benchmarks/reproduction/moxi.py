@@ -387,7 +387,7 @@ TABLES = {
     "moxi_fig3_resnet18": build_fig3_table(RESNET18),
     "moxi_shapley": build_shapley_table(n=20),
     "moxi_deletion_check": build_deletion_check(n=20),
-    "moxi_curves": build_curves_table(n=30),
+    "moxi_curves": build_curves_table(n=20),
     "moxi_fig6": build_fig6_table(n=40),
     "moxi_fig7": build_fig7_table(),
 }

@@ -10,8 +10,8 @@ reports the highest probability of the true class while at most 25%, 50%, 75% or
 is visible. It also reports an insertion AUC. As in the authors' code, the hidden pixels are black
 for the four highest probabilities, and have the mean colour for the AUC.
 
-HSIC uses the authors' 500 samples. RISE uses 4,000, as their code has done since its commit 4b4b230
-of April 2025. Before that commit, it used 500.
+HSIC and RISE use the authors' 500 samples. Their code has given RISE 4,000 only since its commit
+4b4b230 of April 2025.
 
 The 10 x 10 cells are sorted by the heatmap's value at their centres, and four consecutive cells
 form a group. For the highest probabilities, the authors give a baseline 50 steps and SMDL one step
@@ -99,7 +99,7 @@ TABLE1_BASELINES = (
         (0.0157, -0.0065),
         ("sharp=true", "method.read=probability"),
     ),
-    Baseline("RISE", "rise", N_COSTLY, (0.0052, -0.0035)),
+    Baseline("RISE", "rise", N_COSTLY, (0.0052, -0.0035), ("forwards=500",)),
     Baseline("HSIC", "hsic_grid8", N_COSTLY, (0.0419, -0.0034)),
 )
 AUTHORS_BASELINES = (
