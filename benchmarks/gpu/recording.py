@@ -50,6 +50,7 @@ def load_work(overrides: list[str], *, imitates_gpu: bool = False) -> Any:
     """Build the computation of a worker."""
     settings = compose_settings(overrides)
     model = replace(load_configured_model(settings, "cpu"), imitates_gpu=imitates_gpu)
+    _ = model.has_features  # This probes the network, which cannot be done without arithmetic.
     work: Any = build_work("curves", settings, model=model)
     if work.candidates:  # An image that is repeated must classify its mosaic's partners again.
         work.candidates.recall_class = lambda *_: None

@@ -25,7 +25,9 @@ from .sets import PUBLISHED_SPLITS, SETS
 
 TOOLS = ("ours", "ours-tenth", "loop", *PEERS)
 """`ours-tenth` searches only a tenth of the training images, and `loop` is a plain ResNet-18."""
-END_OF_SEARCH = "Looking for error slices"
+LEAKS_FIRST = ("findings.enabled=false", "evidence.enabled=true", "evidence.controls=0")
+"""With these settings, an audit searches for leaks and then goes straight to the evidence."""
+END_OF_SEARCH = "patches per image for a sufficient subset"
 N_SHEET_PAIRS, SHEET_COLUMNS, SHEET_SIDE = 50, 5, 150
 
 
@@ -55,7 +57,9 @@ def measure_tool(tool: str, folder: Path, weights: Path, out: Path) -> dict[str,
         )
         return cost | {"pairs": json.loads(out.read_bytes())}
     shutil.rmtree(out, ignore_errors=True)
-    command = build_command(folder, weights, out, "label_check=skip")
+    command = build_command(
+        folder, weights, out, *LEAKS_FIRST, "engine.ranking=fp32", "label_check=skip"
+    )
     cost = measure_command(ROOT, command, log, until=END_OF_SEARCH)
     copies = json.loads((out / "findings" / "setup.json").read_bytes())["leaks"]["copies"]
     return cost | {"pairs": {Path(copy[1]).name: Path(copy[3]).name for copy in copies}}

@@ -47,9 +47,9 @@ class _NullWorker:
     def __init__(self, *_: Any):
         self._n_leases = 0
 
-    async def begin(self, *_: Any) -> tuple[int, str, str]:
+    async def begin(self, *_: Any) -> tuple[int, str, str, str, None]:
         """Report that the actor is ready, with one image in flight, its node and a host name."""
-        return 1, ray.get_runtime_context().get_node_id(), "here"
+        return 1, ray.get_runtime_context().get_node_id(), "here", "", None
 
     async def exchange(self, leases: Sequence[Any], *_: Any) -> ActorReport:
         """Report all leased images as done."""
@@ -87,7 +87,7 @@ def generate_shard_indexes(n_images: int) -> Iterator[tuple[ShardIndex, np.ndarr
             "sizes": pa.array([[110_000, 3]] * n_samples, pa.list_(pa.int64())),
         }
         samples = pa.RecordBatch.from_pydict(columns)
-        index = ShardIndex(f"{shard:05}.tar", f"/{shard:05}.tar", "", (), samples, ("jpg", "cls"))
+        index = ShardIndex(f"{shard:05}.tar", f"/{shard:05}.tar", "", samples, ("jpg", "cls"))
         yield index, np.arange(n_samples)
 
 
