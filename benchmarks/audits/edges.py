@@ -15,18 +15,22 @@ from collections.abc import Iterator, Sequence
 from contextlib import redirect_stdout
 from itertools import combinations
 from pathlib import Path
+from typing import Any
 
 import numpy as np
+import timm
 import torch
 import webdataset
 from PIL import Image
+from sklearn.linear_model import LogisticRegression
+from torchvision.transforms.functional import normalize, to_tensor
 
-from benchmarks.audits.backgrounds import train_last_layer
 from benchmarks.audits.birds_data import BACKGROUNDS, WATER_SPECIES, paste_bird
 from benchmarks.audits.findings import measure_search
 from pixel_quorum.audits.findings.options import FindingsOptions
 from pixel_quorum.audits.findings.results import StoredFindings
 
+MODEL = "resnet18.a1_in1k"
 SIDE = 128
 N_TRAINED, N_AUDITED = 100, 64
 """The images of each class. The test of the edge never uses more than 64."""
@@ -56,6 +60,24 @@ def iter_tasks(birds: Path, scenes: Path, seed: int) -> Iterator[tuple[str, list
             for species in (sorted(set(crops) - set(water)), water)
         ]
         yield f"birds-{number}", classes
+
+
+def train_last_layer(samples: Sequence[dict[str, Any]], n_classes: int) -> torch.nn.Module:
+    """Return `MODEL` with a new last layer that is fitted by logistic regression."""
+    network: Any = timm.create_model(MODEL, pretrained=True, num_classes=n_classes)
+    network.eval().requires_grad_(False)
+    pixels_nCHW = torch.stack([to_tensor(sample["png"]) for sample in samples])
+    images_nCHW = normalize(
+        pixels_nCHW, *(network.pretrained_cfg[name] for name in ("mean", "std"))
+    )
+    features_nD = torch.cat(
+        [network.forward_features(batch).mean((2, 3)) for batch in images_nCHW.split(16)]
+    )
+    fit = LogisticRegression().fit(features_nD.numpy(), [sample["cls"] for sample in samples])
+    # With two classes, the regression has a single row, and the logit of the first class is 0.
+    for parameter, values in ((network.fc.weight, fit.coef_), (network.fc.bias, fit.intercept_)):
+        parameter.zero_()[-len(values) :] = torch.from_numpy(values)
+    return network
 
 
 def search_task(classes: Sequence[Sequence[Image.Image]], directory: Path) -> StoredFindings:

@@ -18,10 +18,10 @@ N_WORKER_HOSTS = int(os.environ.get("WORKER_HOSTS", 2))
 """The number of worker hosts. `make hosts` uses four."""
 
 
-def format_gpu_overrides(seconds: float = 0.0, side: int = 8) -> str:
-    """Return the overrides for a simulated GPU model with this batch time and input size."""
+def format_gpu_overrides(seconds: float = 0.0) -> str:
+    """Return the overrides for a simulated GPU model with this batch time."""
     network = "model=module model.name=faulty.gpu.StandIn label_check=warn"
-    size = f"+model.kwargs.side={side} model.preprocessing={{input_size:[3,{side},{side}]}}"
+    size = "+model.kwargs.side=8 model.preprocessing={input_size:[3,8,8]}"
     return f"{network} {size} +model.kwargs.seconds={seconds}"
 
 
