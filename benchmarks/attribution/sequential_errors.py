@@ -1,6 +1,6 @@
 """Measure how often early stopping refutes a true mean, although it tests after every image.
 
-python -m benchmarks.attribution.sequential_errors
+python -m benchmarks.sequential_errors
 """
 
 import numpy as np

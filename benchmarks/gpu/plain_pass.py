@@ -33,7 +33,12 @@ def estimate_images_per_s(name: str) -> float:
     return BATCH_SIZE / totals["gpu_s"]
 
 
-if __name__ == "__main__":
+def main() -> None:
+    """Print the estimate and the measurement of each model."""
     print("| model | estimated images per second | measured by timm |\n|---|---|---|")
     for model_name, measured in MEASURED_IMAGES_PER_S.items():
         print(f"| {model_name} | {estimate_images_per_s(model_name):.0f} | {measured} |")
+
+
+if __name__ == "__main__":
+    main()

@@ -12,7 +12,7 @@ N_IMAGES = 1_280_000
 
 def main() -> None:
     """Print the utilisation of the workers and the cost of the schedule."""
-    cost_n = draw_costs(N_IMAGES, crashing=[77, 9000, 640_000], hanging=[5000])
+    cost_n = draw_costs(N_IMAGES, crashing=[77, 9000, N_IMAGES // 2], hanging=[5000])
     cluster = SimulatedCluster(
         cost_n, actors=1000, window=8, deadline_s=200.0, kill_every_s=60, stragglers=0.02
     )

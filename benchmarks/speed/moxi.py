@@ -8,9 +8,10 @@ players at every step, and embeds the image again for every row. Both schedules 
 with the same weights, images and steps.
 
 The schedules take turns, one step at a time, so that a busy machine slows both equally (see
-`benchmarks.turns`). A large matrix product, the ceiling, also takes its turns. Ratios have 95%
-intervals over --rounds. Work that is done once for an image or a model is not timed: our embedding
-of the image, counting FLOPs, and finding the batch size. OpenMP is configured as it is in workers.
+`benchmarks.support.turns`). A large matrix product, the ceiling, also takes its turns. Ratios have
+95% intervals over --rounds. Work that is done once for an image or a model is not timed: our
+embedding of the image, counting FLOPs, and finding the batch size. OpenMP is configured as it is in
+workers.
 
 The weights are random unless --weights names a checkpoint; the speed does not depend on them. With
 --every k, only every k-th step is run, from a fixed set of picked players, so sums over the steps

@@ -167,7 +167,6 @@ def main() -> None:
     kind.add_argument("--int8", action="store_true", help="Time the fast copies too.")
     kind.add_argument("--compile", action="store_true", help="Time torch.compile instead.")
     options = parser.parse_args()
-    restart_in_worker_environment()
     warnings.simplefilter("ignore")
     print(describe_machine(CPU))
     for dtype in (torch.float32, torch.bfloat16):
@@ -199,4 +198,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    restart_in_worker_environment()
     main()
