@@ -3,7 +3,7 @@
     pixel-quorum export out=runs/mine what=steps
     pixel-quorum export out=runs/mine what=mask top=4
     pixel-quorum export out=runs/mine what=masked top=flip format=tar
-    pixel-quorum export out=runs/mine what=heat format=npy only=[gradcam,moxi_insertion]
+    pixel-quorum export out=runs/mine what=heat format=npy only=[gradcam,moxi_fast]
 
 `steps` and `pairs` are Parquet tables. For all other exports, <to>/index is a Parquet table that
 lists the files, and running the command again writes only the missing ones. Tables and tars are
