@@ -9,11 +9,14 @@ paper's total variation (`root`), and with that of the public code on which it b
 F-NTC pays 0.3 for each unit of the target's logit, which raises a probability by at most 0.25. The
 table therefore also gives the phi that remains if only the target's logit, or only the other
 logits, take their new values. These two columns come from the plain program.
+
+Twenty images take more than an hour on one core. The same command resumes the measurement.
 """
 
 import argparse
 from itertools import islice, product
 from pathlib import Path
+from zlib import crc32
 
 import numpy as np
 import timm
@@ -22,9 +25,11 @@ import webdataset
 from torch import Tensor, nn
 from torch.nn.functional import conv2d, interpolate, one_hot, pad
 
+from benchmarks.support.commands import Results
 from pixel_quorum.analysis.report.tables import Table
 from pixel_quorum.analysis.statistics.intervals import estimate_mean
 from pixel_quorum.attribution.methods.undesirable import Undesirable, optimise_masks
+from pixel_quorum.models import Model
 from pixel_quorum.models.timm import TimmModel
 
 MODEL = "resnet18.tv_in1k"
@@ -92,6 +97,21 @@ def compute_phi(before_NK: Tensor, after_NK: Tensor) -> np.ndarray:
     return (100 * (new_N - old_N) / (1 - old_N)).numpy()
 
 
+def measure_batch(
+    model: Model, network: nn.Module, x_BCHW: Tensor, method: str, tv: str, n_steps: int
+) -> list[list[float]]:
+    """Return each image's phi for our mask, the plain mask, and that mask's two parts."""
+    before_BK = network(x_BCHW)
+    target_B, n_rows = before_BK.argmax(1), len(x_BCHW)
+    is_target_BK = one_hot(target_B, before_BK.shape[1]).bool()
+    variant = Undesirable(anchor=ANCHORS[method], tv=tv, decay="none", steps=n_steps)
+    ours = optimise_masks(model, x_BCHW, target_B.tolist(), [variant] * n_rows, [0] * n_rows)
+    plain_BK = optimise_plainly(network, x_BCHW, method, tv, n_steps)
+    parts = (plain_BK.where(is_target_BK, before_BK), plain_BK.where(~is_target_BK, before_BK))
+    phis = [compute_phi(before_BK, after_BK) for after_BK in (ours.logits_BK, plain_BK, *parts)]
+    return np.transpose(phis).tolist()
+
+
 def format_mean(values_N: np.ndarray) -> str:
     """Format a mean with its 95% interval."""
     estimate = estimate_mean(values_N)
@@ -106,36 +126,26 @@ def main() -> None:
     parser.add_argument("data", type=Path, help="A directory of tars.")
     parser.add_argument("--images", type=int, default=20, help="The number of images.")
     parser.add_argument("--steps", type=int, default=200, help="The number of Adam's steps.")
+    parser.add_argument("--out", type=Path, default=Path("runs/undesirable-plain"))
     options = parser.parse_args()
     network = timm.create_model(MODEL, pretrained=True).eval().requires_grad_(False)
     network = network.to(memory_format=torch.channels_last)  # type: ignore[call-overload]
     model = TimmModel(name=MODEL).load("cpu")
-    batches = read_images(options.data, options.images, network).split(BATCH_SIZE)
-    before_NK = torch.cat([network(x_BCHW) for x_BCHW in batches])
-    is_target_NK = one_hot(before_NK.argmax(1), before_NK.shape[1]).bool()
+    x_NCHW = read_images(options.data, options.images, network)
+    options.out.mkdir(parents=True, exist_ok=True)
+    results = Results(options.out / "benchmark.json")
     lines = []
-    for tv, (method, anchor) in product(("root", "plain"), ANCHORS.items()):
-        variant = Undesirable(anchor=anchor, tv=tv, decay="none", steps=options.steps)
-        our_logits, plain_logits = [], []
-        for x_BCHW, before_BK in zip(batches, before_NK.split(BATCH_SIZE), strict=True):
-            targets, n_rows = before_BK.argmax(1).tolist(), len(x_BCHW)
-            masks = optimise_masks(model, x_BCHW, targets, [variant] * n_rows, [0] * n_rows)
-            our_logits.append(masks.logits_BK)
-            plain_logits.append(optimise_plainly(network, x_BCHW, method, tv, options.steps))
-        plain_NK = torch.cat(plain_logits)
-        ours_N, plain_N, by_target_N, by_others_N = (
-            compute_phi(before_NK, after_NK)
-            for after_NK in (
-                torch.cat(our_logits),
-                plain_NK,
-                plain_NK.where(is_target_NK, before_NK),
-                plain_NK.where(~is_target_NK, before_NK),
-            )
-        )
+    for tv, method in product(("root", "plain"), ANCHORS):
+        phis = []
+        for x_BCHW in x_NCHW.split(BATCH_SIZE):
+            name = f"{tv} {method} {options.steps} {crc32(x_BCHW.numpy().tobytes())}"
+            arguments = (model, network, x_BCHW, method, tv, options.steps)
+            phis += results.compute_once(name, measure_batch, *arguments)
+        ours_N, plain_N, by_target_N, by_others_N = np.transpose(phis)
         columns = (ours_N, plain_N, ours_N - plain_N, by_target_N, by_others_N)
         lines.append([tv, method, *map(format_mean, columns)])
     heads = ["tv", "method", "ours", "plain program", "difference", "by target", "by others"]
-    print(Table(heads, lines, f"Phi in percent, on {len(before_NK)} images").to_markdown())
+    print(Table(heads, lines, f"Phi in percent, on {len(x_NCHW)} images").to_markdown())
 
 
 if __name__ == "__main__":
