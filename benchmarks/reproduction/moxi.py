@@ -179,6 +179,7 @@ DEIT_TINY = replace(
     name="moxi_deit_tiny",
     title="DeiT-T/16",
     model=_choose_vit("deit_tiny_patch16_224.fb_in1k"),
+    n=20,
 )
 RESNET18 = Subject(
     name="moxi_resnet18",
@@ -383,6 +384,7 @@ def build_fig7_table() -> PaperTable:
 
 TABLES = {
     "moxi_fig3_vit_tiny": build_fig3_table(VIT_TINY),
+    "moxi_fig3_deit_tiny": build_fig3_table(DEIT_TINY),
     "moxi_fig3_vit_base": build_fig3_table(VIT_BASE),
     "moxi_fig3_resnet18": build_fig3_table(RESNET18),
     "moxi_shapley": build_shapley_table(n=20),
