@@ -15,7 +15,7 @@ insertion as the authors do. On 49 patches, `moxi_fast` leads HSIC with SMDL, th
 by 0.083 [0.044, 0.117] for insertion and 0.041 [0.014, 0.066] for deletion.
 
 `--like-paper` takes the paper's 98 groups. Its network flattens the last feature map instead of
-averaging it, as ArcFace does, so that the head knows where a feature lies.
+averaging it, as ArcFace does, so that the head knows where a feature lies. It recognises 80.3%.
 """
 
 import argparse

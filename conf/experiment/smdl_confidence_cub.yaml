@@ -10,7 +10,7 @@
 #     pixel-quorum run experiment=smdl_confidence_cub \
 #         methods.smdl_iclr.score.terms.confidence.head=data/cub-evidential.safetensors
 #     pixel-quorum aggregate out=runs/smdl_confidence_cub against=smdl_no_confidence subset=correct
-# The result in docs/papers.md is from the 47 correctly classified of 50 test birds, in the copy
+# The head's result in docs/papers.md is from the 47 correctly classified of 50 birds, in the copy
 # that cub.yaml describes. The evidential head is right on 76% of 581 held-out training birds, on
 # which its annealing was chosen among six settings.
 defaults:

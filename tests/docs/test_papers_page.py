@@ -85,6 +85,8 @@ def test_the_commands_log_the_curves_to_wandb(name, write_layout, labels, tmp_pa
         ("It improves their deletion AUC.", "**Table 1**", 1),
         ("It improves the insertion AUC on faces.", "### Face identities", 0),
         ("It improves the deletion AUC on faces.", "### Face identities", 1),
+        ("It improves the insertion AUC on faces, with 98 groups.", "**Nearer to the paper", 0),
+        ("It improves the deletion AUC on faces, with 98 groups.", "**Nearer to the paper", 1),
     ],
 )
 def test_the_summary_counts_the_verdicts_of_the_tables(claim, table_follows, position):
