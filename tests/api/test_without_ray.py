@@ -68,7 +68,6 @@ def stop_at_the_dog(model, images, targets):
     return images.std(1)
 
 
-@pytest.mark.thorough
 def test_the_function_itself_runs_in_this_thread_and_prints(without_report, capsys):
     threads = []
 
@@ -88,7 +87,6 @@ def test_the_function_itself_runs_in_this_thread_and_prints(without_report, caps
     assert output.err == ""
 
 
-@pytest.mark.thorough
 def test_a_breakpoint_shows_a_variable_beyond_the_deadline(
     type_at_breakpoints, without_report, capsys
 ):
@@ -98,7 +96,6 @@ def test_a_breakpoint_shows_a_variable_beyond_the_deadline(
     assert rows["status"].to_pylist() == ["ok"] * 4
 
 
-@pytest.mark.thorough
 def test_quitting_the_debugger_ends_the_call_without_a_failed_row(
     type_at_breakpoints, without_report
 ):
@@ -134,7 +131,6 @@ def test_ctrl_c_reaches_the_caller(without_report):
         compare(ours)
 
 
-@pytest.mark.thorough
 def test_the_caller_keeps_its_state_and_its_own_wandb_run(tmp_path, monkeypatch):
     def ours(model, images, targets):
         torch.manual_seed(random.randrange(9) + np.random.randint(9))
@@ -251,7 +247,6 @@ def test_a_function_gets_the_modes_of_a_worker(without_report):
     assert torch.get_deterministic_debug_mode() == 2 and torch.backends.cudnn.allow_tf32
 
 
-@pytest.mark.thorough
 def test_a_function_that_remembers_its_network_gets_each_network(without_report):
     def gradient(model, images, targets):
         return torch.autograd.grad(model(images.requires_grad_())[0, targets], images)[0].abs()
@@ -270,7 +265,6 @@ def test_a_function_that_remembers_its_network_gets_each_network(without_report)
     assert max(rows["value"].to_pylist()) < 1
 
 
-@pytest.mark.thorough
 def test_a_named_file_is_read_again_although_the_caller_has_imported_it(
     without_report, monkeypatch
 ):

@@ -87,7 +87,6 @@ def run(tmp_path):
     return write_parts(tmp_path / "run", *parts)
 
 
-@pytest.mark.thorough
 def test_report_shows_box_region_and_escaped_words(run):
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
     with open(page.write_report(run, [study.build_section(9)], confidence=0.95)) as file:
@@ -107,7 +106,6 @@ def test_report_shows_box_region_and_escaped_words(run):
     assert MARKUP in json.dumps(read_json_element(html, "image-0"), ensure_ascii=False)
 
 
-@pytest.mark.thorough
 def test_class_names_come_from_the_model_of_each_answer(run, monkeypatch):
     def build_named_model(settings, name="", allowed=()):
         if settings.get("name") not in ("box", "mask"):

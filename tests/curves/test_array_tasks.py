@@ -91,7 +91,6 @@ def test_a_later_array_computes_only_the_edited_function_or_the_changed_image(ru
     assert_same_rows("all", "one")
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("without_report")
 def test_the_share_of_failed_rows_is_that_of_all_tasks(run_array):
     Path("pets/dog/003.png").write_bytes(Path("pets/dog/003.png").read_bytes()[:100])
@@ -100,7 +99,6 @@ def test_the_share_of_failed_rows_is_that_of_all_tasks(run_array):
         run_array(2, "methods=[random_0]", "max_failed=0.2", "out=all")
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("without_report")
 def test_an_array_continues_a_trial_run_on_one_image(run_array):
     for out, selection in {"all": ["dataset.limit=1", "dataset.seed=null"], "one": []}.items():
@@ -110,7 +108,6 @@ def test_an_array_continues_a_trial_run_on_one_image(run_array):
     assert_same_rows("all", "one")
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("without_report")
 @pytest.mark.parametrize(("file", "text"), [("mine.py", FUNCTION.format("-")), ("sign", "-1")])
 def test_an_array_keeps_another_method_that_was_edited_meanwhile(file, text):
@@ -128,7 +125,6 @@ def test_an_array_keeps_another_method_that_was_edited_meanwhile(file, text):
     assert read_seconds("ours") == new_seconds != old_seconds
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("without_report")
 def test_the_array_of_edited_code_has_its_own_task_directories():
     arguments = [*SETTINGS, "methods=[mine.py:ours]", "out=all"]
@@ -142,7 +138,6 @@ def test_the_array_of_edited_code_has_its_own_task_directories():
     assert [folder.name for folder in Path("all/tasks").iterdir()] == ids[:1]
 
 
-@pytest.mark.thorough
 def test_the_last_job_computes_the_rows_of_a_lost_task():
     arguments = [*SETTINGS, "methods=[random_0]", "out=all"]
     for part in ("0", "join"):

@@ -116,7 +116,6 @@ def test_methods_are_compared_on_the_images_that_both_have(tmp_path):
     assert rival.row["n"] == 3 and rival.lead == "0.300"
 
 
-@pytest.mark.thorough
 def test_report_and_table_agree_for_any_reference(tmp_path):
     rng = np.random.default_rng(1)
     aucs = {m: list(rng.normal(0.5 - 0.02 * i, 0.1, 9)) for i, m in enumerate("abc")}

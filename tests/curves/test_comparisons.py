@@ -145,7 +145,6 @@ def test_lower_deletion_auc_counts_as_better(run):
     assert standing["seeds_sd"] == pytest.approx(np.std(seed_means, ddof=1))
 
 
-@pytest.mark.thorough
 def test_a_search_never_wins_its_own_curve_even_without_another_column(tmp_path):
     run = write_run(tmp_path, curve_maskings=("zero",))
     study = summarize(run)

@@ -86,7 +86,6 @@ def test_controls_fold_into_one_row_of_every_output(tmp_path, monkeypatch, capsy
     assert capsys.readouterr().out.count("\nbest control") == 2
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("one_thread", "without_report")
 def test_headings_and_protocol_say_what_was_measured(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

@@ -68,7 +68,6 @@ def estimate(demo_shards, tmp_path, monkeypatch, simulated_costs):
     return run
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("settings", "expected_s"),
     [

@@ -53,7 +53,6 @@ def sample_curves(rng, n: int, n_steps: int = 100, stride: int = 12):
     return [x[points] for points in kept], ys, np.interp(GRID, x, whole.mean(0))
 
 
-@pytest.mark.thorough
 def test_a_steep_start_has_no_bias_and_the_bands_cover_the_mean():
     rng, errors, covered, shortcuts = np.random.default_rng(1), [], [], []
     for _ in range(60):

@@ -130,7 +130,6 @@ def test_show_rejects_a_missing_or_ambiguous_image(run, overrides, message):
         call_job(show, f"out={run.out}", *overrides)
 
 
-@pytest.mark.thorough
 def test_shard_selects_among_images_with_the_same_key(run, capsys):
     call_job(show, f"out={run.out}", "key=b", "shard=t.tar")
     assert capsys.readouterr().out.strip().endswith("shown/b.png")

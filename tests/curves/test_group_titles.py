@@ -160,7 +160,6 @@ def sweep(tmp_path_factory) -> RunDir:
     return write_parts(folder / "run", *parts)
 
 
-@pytest.mark.thorough
 def test_sweep_has_the_same_titles_in_all_outputs(sweep):
     study = summarize(sweep)
     expected = {

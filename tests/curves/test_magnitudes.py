@@ -64,7 +64,6 @@ def test_tables_and_charts_have_the_note_and_keep_their_columns(tmp_path, rival,
         assert (SENTENCE in html[html.index(start) :].partition("</section>")[0]) == is_marked
 
 
-@pytest.mark.thorough
 @RIVALS
 def test_commands_print_the_note(tmp_path, capsys, rival, is_marked):
     run = write_run(tmp_path, rival)

@@ -93,7 +93,6 @@ def test_a_later_method_is_told_from_those_that_it_does_not_show(tmp_path):
     assert name_methods(tmp_path, ["OURS", "Ours", "ours"]) == ["OURS (3)", "Ours (2)", "ours (1)"]
 
 
-@pytest.mark.thorough
 def test_outputs_for_people_name_the_origins_and_files_keep_the_settings(tmp_path):
     out = write_run(tmp_path).out
     assert run_job_inline("compare", f"out={out}", f"against={out}", "gallery=0") == 0

@@ -74,7 +74,6 @@ def test_the_columns_of_two_sweeps_keep_their_models(tmp_path):
     assert table.rows[0][2:] == ["0.500"] * 3  # A single method has no rank.
 
 
-@pytest.mark.thorough
 def test_the_agreement_of_insertion_and_deletion_is_that_of_a_plain_bootstrap(tmp_path):
     rng = np.random.default_rng(1)
     skill_M1 = np.linspace(0, 0.1, 9)[:, None]

@@ -69,7 +69,6 @@ def read_fingerprints(run: RunDir) -> dict[str, set[str]]:
     return fingerprints
 
 
-@pytest.mark.thorough
 def test_new_method_version_replaces_only_that_methods_rows(shard, monkeypatch):
     previous = build_settings_and_work(shard)
     run = write_rows(previous)

@@ -114,7 +114,6 @@ def test_a_sweep_has_the_typed_names_and_the_facts_of_each_image():
         )
 
 
-@pytest.mark.thorough
 def test_attributes_follow_a_corrected_shard_and_outlive_the_data(tmp_path):
     assert run_job_inline("run", *SETTINGS, "metrics=[regions]") == 0
     write_data(camera="newer")
@@ -139,7 +138,6 @@ def test_masks_give_the_size_of_the_object(tmp_path):
         assert row["object_share"] == mark_boxes(int(row["key"]))[:12].sum() / SIDE**2
 
 
-@pytest.mark.thorough
 def test_rows_without_a_confidence_take_it_from_their_curves(tmp_path):
     assert run_job_inline("run", *SETTINGS, "metrics=[pointing,regions]", "report=false") == 0
     for path in (tmp_path / "out/results").rglob("*.parquet"):

@@ -304,7 +304,6 @@ def test_reading_a_briefly_missing_shard_is_retried(tar, monkeypatch):
         data.read(ref)
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("options", "message"),
     [

@@ -179,7 +179,6 @@ def test_decisions_refuse_estimates(outputs):
         run_and_count(POINTS, "out=early", "until.method=saliency", "until.against=random_0")
 
 
-@pytest.mark.thorough
 def test_only_a_curve_that_lacks_points_is_called_estimated(outputs):
     metrics = ("metrics=[regions,smdl_iclr]", "metrics.smdl_iclr.insertion_steps=25")
     run_and_count(*metrics, "players.grid=3", "curve_points=8", "out=short")

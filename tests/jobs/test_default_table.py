@@ -53,7 +53,6 @@ def list_marked_columns(comparison) -> list[str]:
     return [name.removesuffix("/mark") for name, values in columns.items() if "best" in values]
 
 
-@pytest.mark.thorough
 def test_the_default_scores_one_search_twice_and_ranks_by_the_imputed_curves(searches):
     assert tuple(run.main.settings(["photos"])["metrics"]) == DEFAULT_NAMES
     paper.run(METHODS, DEFAULT_METRICS)
@@ -74,7 +73,6 @@ def test_the_default_scores_one_search_twice_and_ranks_by_the_imputed_curves(sea
     assert "moxi_fast" in comparison.aucs["title"].to_pylist()
 
 
-@pytest.mark.thorough
 def test_show_names_the_imputed_curves_as_the_table_does(monkeypatch):
     paper.run("methods=[saliency]", DEFAULT_METRICS, "dataset.limit=1", "dataset.seed=null")
     titles = []
@@ -163,7 +161,6 @@ def test_the_other_commands_take_a_run_with_the_default_metrics():
     assert set(pq.read_table("old_nights/results")["curve_masking"].to_pylist()) == {"zero"}
 
 
-@pytest.mark.thorough
 def test_python_has_the_same_default():
     settings = [*pets.SETTINGS[2:], "label_check=skip", "tracking=disabled"]
     methods = ["moxi_fast", "random_0"]
@@ -173,7 +170,6 @@ def test_python_has_the_same_default():
     assert ["imputed" in name for name in list_marked_columns(comparison)] == [True, True]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("arguments", "n_marked"),
     [
@@ -193,7 +189,6 @@ def test_optimised_curves_have_no_marks_beside_other_methods(arguments, n_marked
     assert not any(any(comparison.table[f"{x}/optimised"].to_pylist()) for x in marked)
 
 
-@pytest.mark.thorough
 def test_an_older_directory_keeps_its_rows_and_its_orders(searches):
     paper.run(METHODS, "metrics=[regions]")
     columns = ["key", "fingerprint", "objective", "order", "value", "seconds"]
@@ -204,7 +199,6 @@ def test_an_older_directory_keeps_its_rows_and_its_orders(searches):
     assert len(read_rows()) == 2 * len(before)
 
 
-@pytest.mark.thorough
 def test_a_sweep_marks_only_the_imputed_curves():
     paper.run("-m", METHODS, DEFAULT_METRICS, "masking=zero,black")
     assert run_job_inline("aggregate", "out=run", "gallery=0", "resamples=20") == 0
@@ -217,7 +211,6 @@ def test_a_sweep_marks_only_the_imputed_curves():
     assert "MoXI (fast), black in insertion" in caption
 
 
-@pytest.mark.thorough
 def test_stored_orders_are_scored_with_the_default_metrics():
     paper.run(METHODS, DEFAULT_METRICS, "out=source")
     paper.run(METHODS, DEFAULT_METRICS, "model.weights=second.pth", "orders=source")
@@ -256,7 +249,6 @@ def test_the_order_of_early_stopping_ignores_the_name_of_a_folder():
     assert first == second != sorted(first, key=int)
 
 
-@pytest.mark.thorough
 def test_optuna_judges_all_trials_by_the_imputed_curves_if_any_may_search(capsys):
     optuna = ("-m", "sweep=optuna", "sweep.trials=2", "sweep.facet=insertion")
     paper.run(*optuna, DEFAULT_METRICS, "methods=[saliency],[moxi_fast],[random_0]")
@@ -267,7 +259,6 @@ def test_optuna_judges_all_trials_by_the_imputed_curves_if_any_may_search(capsys
         assert f": value {mean:.4f}" in output
 
 
-@pytest.mark.thorough
 def test_recommend_does_not_continue_under_the_masking_of_a_search():
     methods = "methods=[moxi_fast,random_0]"
     paper.run(methods)
@@ -283,7 +274,6 @@ def test_recommend_does_not_continue_under_the_masking_of_a_search():
         run_job_inline("recommend", *arguments, "out=run", "metrics=[regions,imputed]")
 
 
-@pytest.mark.thorough
 def test_the_rows_of_other_methods_do_not_dilute_max_failed():
     Path("fragile.py").write_text(
         "def fragile(model, images, targets):\n"

@@ -50,7 +50,6 @@ def test_an_experiment_lists_metrics_unless_the_command_does(text, argument, nam
     assert "seed" not in argument or settings["metrics"][names[1]]["seed"] == 1
 
 
-@pytest.mark.thorough
 def test_each_setting_of_a_metric_has_its_own_column(without_report):
     paper.run("-m", METHODS, "metrics=[mine.py:kept]", "metrics.kept.share=0.1,0.9")
     table = {row["method"]: row for row in load_comparison("run").table.to_pylist()}
@@ -68,7 +67,6 @@ def test_the_table_of_a_sweep_shows_a_metric_without_a_curve_once():
     assert "deletion sparseness" in Path("run/tables/sweep.csv").read_text()
 
 
-@pytest.mark.thorough
 def test_a_renamed_metric_keeps_its_rows_and_gets_all_characters_of_its_name():
     paper.run("methods=[saliency]", "metrics=[mine.py:kept]", "report=false")
     paper.run(METHODS, "metrics=[Area@0.5 (%)=mine.py:kept,Ins%2FDel=regions]")
@@ -80,7 +78,6 @@ def test_a_renamed_metric_keeps_its_rows_and_gets_all_characters_of_its_name():
     assert Path("run/tables/results.md").read_text().count("| Area@0.5") == 1
 
 
-@pytest.mark.thorough
 def test_a_repeat_with_built_in_metrics_loads_no_model(without_report, monkeypatch, capsys):
     arguments = ("run", "report=false", "photos", "model=timm", "model.name=test_resnet", "out=run")
     arguments += ("model.weights=random", "dataset.limit=1", "players.grid=2", "cluster.actors=0")
@@ -91,14 +88,12 @@ def test_a_repeat_with_built_in_metrics_loads_no_model(without_report, monkeypat
     assert "nothing to compute" in capsys.readouterr().out
 
 
-@pytest.mark.thorough
 def test_a_sweep_replaces_its_estimates(without_report):
     for points in (1, "null"):
         paper.run("-m", "methods=[saliency]", "masking=zero,black", f"curve_points={points}")
     assert pq.read_table("run/results")["measure"].to_pylist() == ["auc_probability"] * 32
 
 
-@pytest.mark.thorough
 def test_a_limit_restricts_the_table_and_keeps_the_other_images_estimates(without_report):
     paper.run("methods=[saliency]", "curve_points=1")
     paper.run("methods=[saliency]", "dataset.limit=2")
@@ -107,7 +102,6 @@ def test_a_limit_restricts_the_table_and_keeps_the_other_images_estimates(withou
     assert len(open_rows("run", CURVES, "last").read()) == 2 * 3
 
 
-@pytest.mark.thorough
 def test_a_search_optimises_the_first_metric(without_report, capsys):
     search = ("-m", "sweep=optuna", "sweep.trials=1", "metrics.logit.unit=2,3")
     paper.run(*search, "methods=[saliency]", "metrics=[mine.py:logit,regions]")
@@ -116,7 +110,6 @@ def test_a_search_optimises_the_first_metric(without_report, capsys):
     assert f"trial 0: value {read_mean('run', judge='logit'):.4f}" in output
 
 
-@pytest.mark.thorough
 def test_early_stopping_uses_the_first_metric(without_report, capsys):
     until = (METHODS, "until=decided", "until.method=ours", "until.against=saliency")
     paper.run(*until, "metrics=[smdl_iclr,regions]")
@@ -128,7 +121,6 @@ def test_early_stopping_uses_the_first_metric(without_report, capsys):
         paper.run(*until, "metrics=[sanity,regions]")
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("unit", [1e-4, pytest.param(1e4, marks=pytest.mark.thorough)])
 def test_a_regression_check_finds_a_loss_in_the_last_metric_at_any_scale(unit, without_report):
     metrics = ("metrics=[regions,average_drop,mine.py:logit]", f"metrics.logit.unit={unit}")
@@ -188,7 +180,6 @@ def test_the_default_metric_takes_settings_as_if_it_were_listed():
     assert settings["metrics"]["regions"]["read"] == "log_odds"
 
 
-@pytest.mark.thorough
 def test_each_further_masking_has_its_own_settings_which_a_sweep_can_vary(without_report):
     maskings = ("curve_maskings=[blur,soft=blur]", "curve_maskings.soft.sigma=1,2")
     paper.run("-m", "methods=[saliency]", *maskings)

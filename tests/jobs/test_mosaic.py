@@ -66,7 +66,6 @@ def test_cells_cover_an_input_with_odd_sides():
     assert mosaic_CHW[0].tolist() == [[0, 0, 1, 1, 1], [2, 2, 3, 3, 3], [2, 2, 3, 3, 3]]
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("without_report")
 @pytest.mark.parametrize("output", ["softmax", "sigmoid"])
 def test_mosaic_equals_a_plain_loop(output):

@@ -139,7 +139,6 @@ def build_pipe(archive: str, secrets: list[str]) -> str:
     return f"pipe:./fetch {archive} {' '.join(words)}"
 
 
-@pytest.mark.thorough
 def test_pipe_is_recorded_without_its_arguments_and_is_still_read():
     secrets = make_secrets(len(IN_COMMANDS))
     source = (build_pipe("val-{0..1}.tar", secrets), "dataset.allow_pipe=true")
@@ -160,7 +159,6 @@ def test_pipe_is_recorded_without_its_arguments_and_is_still_read():
     assert find_secrets(secrets, output + failure) == []
 
 
-@pytest.mark.thorough
 def test_urls_and_variables_are_hidden(host, monkeypatch):
     *secrets, in_variable, in_setting = make_secrets(len(IN_URLS) + 2, seed=1)
     monkeypatch.setenv("MY_STORE_KEY", in_variable)
@@ -176,7 +174,6 @@ def test_urls_and_variables_are_hidden(host, monkeypatch):
     assert find_secrets([*secrets, in_variable, in_setting], output) == []
 
 
-@pytest.mark.thorough
 def test_password_of_the_run_directory_is_not_written_into_it():
     (secret,) = make_secrets(1, seed=4)
     out = f"memory://me:{secret}@store/run"
@@ -240,7 +237,6 @@ def test_submit_refuses_only_arguments_that_may_hold_a_secret(argument, is_refus
         _reject_credentials([f"dataset.shards='{argument}'"])
 
 
-@pytest.mark.thorough
 def test_tracker_gets_no_picture_and_no_file_name_by_default():
     def find_private_files(folder):
         files = [path for path in Path(folder, "wandb").rglob("*") if path.is_file()]
@@ -253,7 +249,6 @@ def test_tracker_gets_no_picture_and_no_file_name_by_default():
     assert find_private_files("out")
 
 
-@pytest.mark.thorough
 def test_tracker_gets_no_error_of_a_failed_row_by_default():
     Path("mine.py").write_text(
         "def fragile(model, images, targets):\n"
@@ -400,7 +395,6 @@ def test_ordinary_values_of_a_function_need_no_variable(monkeypatch):
     assert [Snapshot.decode(x).load("function", "cpu")[0]() for x in contents] == [values] * 2
 
 
-@pytest.mark.thorough
 def test_regression_check_gives_a_function_its_arguments_or_stops(monkeypatch):
     Path("mine.py").write_text(
         "def ours(model, images, targets, token='cls', api_key=''):\n"
@@ -424,7 +418,6 @@ def test_regression_check_gives_a_function_its_arguments_or_stops(monkeypatch):
     assert "Set SERVICE_LOGIN" in output and find_secrets([RANDOM], output) == []
 
 
-@pytest.mark.thorough
 def test_signed_url_serves_its_own_command_and_is_never_requested_without_its_signature(host):
     run_visibly("run", f"http://{host}/val.tar?key={RANDOM}", *RUN)
     assert "data:image/" in (report := Path("out/report/index.html").read_text())
@@ -432,7 +425,6 @@ def test_signed_url_serves_its_own_command_and_is_never_requested_without_its_si
     assert "dataset.shards again" in run_visibly("export", "out=out", "what=overlay", fails=True)
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("is_private", [False, True])
 def test_share_links_reach_no_report_table_or_tracker(is_private, host):
     keys = ["pQ7xTb2LmZk9Wds", "Hn4Rv8cYe3Ja6Ut"]

@@ -113,7 +113,6 @@ def test_the_report_shows_a_photograph_beside_its_input(sound_output):
     assert input_HWC.shape == (32, 32, 3) and np.abs(input_HWC - (255, 0, 0)).max() < 15
 
 
-@pytest.mark.thorough
 def test_an_assumed_fact_stands_out_and_names_its_setting_also_in_a_repetition():
     torch.save(timm.create_model("test_resnet", num_classes=2).state_dict(), "tuned.pth")
     words = [*DATA, "model=timm", "model.name=test_resnet", "model.weights=tuned.pth"]
@@ -131,7 +130,6 @@ def test_a_size_that_follows_from_a_setting_is_not_credited_to_the_release_alone
     assert resize.is_assumed
 
 
-@pytest.mark.thorough
 def test_a_sweep_states_the_facts_of_its_first_cell_only():
     words = [*DATA, *NETWORK, STATED, "methods=[random_0]", "players.grid=2", "out=swept"]
     output = capture("run", "report=false", "-m", *words, "masking=zero,black")
@@ -254,7 +252,6 @@ def check_protocols_differ(runs: list[dict[str, object]], name: str) -> None:
         assert (own == other) == (first == second), (first, second)
 
 
-@pytest.mark.thorough
 def test_two_runs_have_the_same_protocol_only_with_the_same_settings():
     """Each run changes one more setting than the run before, except for a repetition."""
     rng = random.Random(0)
@@ -270,7 +267,6 @@ def test_each_single_setting_changes_the_protocol():
     check_protocols_differ([{}, *runs], "single")
 
 
-@pytest.mark.thorough
 def test_each_option_of_the_statistics_changes_the_protocol(sound_output):
     changes = {"subset": "label:0", "quantity": "auc_top1", "against": "saliency", "margin": 0.1}
     changes |= {"cluster": "label", "by": "label", "grid": 11, "resamples": 11, "seed": 1}

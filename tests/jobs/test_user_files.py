@@ -117,7 +117,6 @@ def test_sweep_is_refused():
     assert read_files("out") == {"sweep.csv": MINE}
 
 
-@pytest.mark.thorough
 def test_each_file_of_a_run_is_found_before_computing():
     names = [
         name
@@ -135,7 +134,6 @@ def test_each_file_of_a_run_is_found_before_computing():
         shutil.rmtree("out")
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("job", "suffix", "arguments"), [("export", ".npy", []), ("figures", ".png", ["formats=[png]"])]
 )
@@ -151,7 +149,6 @@ def test_file_with_the_name_of_a_map_or_figure_is_kept(job, suffix, arguments):
     assert read_files("out")[name] == MINE
 
 
-@pytest.mark.thorough
 def test_unrelated_files_stay_and_do_not_stop_a_repeated_command():
     tables = [f"tables/mine.{extension}" for extension in ("txt", "csv", "md", "tex")]
     names = ["notes.txt", "report/mine.html", "lock/.keep", "staging/results/mine/a.txt", *tables]

@@ -242,7 +242,6 @@ def score_heatmaps(path, *arguments):
     return read_rows()
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("location", ["maps", "maps.tar", "memory://maps", "memory://m/0.tar"])
 def test_only_the_rows_of_a_changed_heatmap_are_computed_again(project, location):
     ramp_HW = np.arange(32 * 32).reshape(32, 32)

@@ -101,7 +101,6 @@ def test_average_drop_under_black_multiplies_before_the_normalisation():
     assert found.curve[0].value == pytest.approx(1 - after / before, abs=1e-5)
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("project", "without_report")
 def test_protocol_from_yaml_reads_the_accuracy_against_the_label():
     labels = [0, 1, 1, 1]  # The third image shows a cat.

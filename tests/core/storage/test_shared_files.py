@@ -123,7 +123,6 @@ def test_superseding_one_metric_keeps_the_others(tmp_path):
     assert run.read_provenance("moxi-c") == describe_metric("c", ["moxi"])
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     "edited", [["mine-a", "mine-b", "mine-c"], ["mine-a", "moxi-a"]], ids=["method", "metric"]
 )

@@ -209,7 +209,6 @@ def test_a_search_under_two_maskings_is_scored_under_a_third(tmp_path):
     assert choose_curve_masking(settings)["_target_"].endswith("LinearImputation")
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("one_thread")
 def test_a_search_is_not_ranked_on_the_curves_that_it_has_optimised(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)

@@ -85,7 +85,6 @@ def test_only_heatmaps_from_masked_images_are_rounded(method, is_masking):
     assert (full - mixed).abs().max() < 0.1 * full.abs().max()
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("method", "imitates_gpu"), [("moxi_fast", False), ("moxi_fast", True), ("moxi_robust", False)]
 )
@@ -112,7 +111,6 @@ def test_the_rounding_of_an_additive_network_is_not_confirmed_as_an_interaction(
         assert not PairDetails.parse(attributions["insertion"].details).confirmed_pairs
 
 
-@pytest.mark.thorough
 @torch.inference_mode()
 def test_shared_passes_are_as_close_to_fp32_as_plain_autocast():
     settings = {"weights": "random", "preprocessing": {"input_size": (3, 112, 112)}}
@@ -168,7 +166,6 @@ def test_the_stated_change_is_that_of_a_plain_loop():
     }
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("offset", "dtype", "message"),
     [
@@ -244,7 +241,6 @@ def test_a_network_without_a_last_linear_layer_and_an_audit_are_refused(demo_sha
         run_job_inline("audit", demo_shards, *MODEL, MIXED, f"out={tmp_path}")
 
 
-@pytest.mark.thorough
 def test_the_protocol_of_a_run_states_the_change_under_all_its_maskings(tmp_path):
     network, data = build_vit(), plain_curves.save_images(tmp_path / "images", IMAGES)
     result = plain_curves.compare(
@@ -257,7 +253,6 @@ def test_the_protocol_of_a_run_states_the_change_under_all_its_maskings(tmp_path
     assert set(result.rows["ranking_precision"].to_pylist()) == {"mixed"}
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("without_report")
 def test_each_cell_of_a_sweep_is_compared_under_its_own_masking(demo_shards, tmp_path):
     settings = [f"dataset={demo_shards}", "dataset.limit=1", "methods=[random_0]", *MODEL, MIXED]

@@ -132,7 +132,6 @@ def test_own_code_runs_on_a_gpu(settings, tmp_path):
     check_own_code_on_a_gpu(tmp_path, *settings)
 
 
-@pytest.mark.thorough
 def test_own_code_runs_on_a_simulated_gpu_without_ray(tmp_path, without_report):
     with give_this_process_a_gpu():
         check_own_code_on_a_gpu(tmp_path)

@@ -72,7 +72,6 @@ def test_a_long_command_says_once_what_curve_points_would_save(
     assert "engine.precision" not in output
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("gpu")
 def test_the_trial_in_this_process_leaves_the_rows_in_fp32(
     arguments, tmp_path, capsys, monkeypatch
@@ -98,7 +97,6 @@ def test_only_a_cpu_with_bf16_instructions_gets_a_trial(
     assert ("bf16 changed the explained probability" in capsys.readouterr().out) == has_bf16
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("gpu")
 def test_a_failed_trial_does_not_end_the_run(arguments, tmp_path, capsys, monkeypatch):
     def fail(*_):

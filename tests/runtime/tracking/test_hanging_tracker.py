@@ -47,7 +47,6 @@ def test_no_tracker_is_opened_while_an_abandoned_one_hangs(tmp_path, monkeypatch
     assert not progress.has_hanging_watcher()
 
 
-@pytest.mark.thorough
 def test_a_process_ends_if_the_service_of_wandb_starts_too_late(tmp_path):
     """W&B stays locked afterwards, so the test needs its own process."""
     environment = os.environ | {"WANDB__SERVICE_WAIT": "1e-9"}

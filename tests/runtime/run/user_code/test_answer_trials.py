@@ -94,7 +94,6 @@ def run(*arguments, out="run"):
     return [row["probability"] for row in rows], [row["seconds"] for row in rows]
 
 
-@pytest.mark.thorough
 def test_edited_function_gets_new_rows_until_the_edit_is_undone(capsys):
     before = run(*SCORE)
     assert max(before[0][0]) == pytest.approx((3 * 200 + 250) / 4 / 255)
@@ -107,7 +106,6 @@ def test_edited_function_gets_new_rows_until_the_edit_is_undone(capsys):
     assert "model has changed" in output
 
 
-@pytest.mark.thorough
 def test_edited_segmenter_gets_new_rows():
     before = run(*SEGMENTER)
     assert run(*SEGMENTER) == before
@@ -115,7 +113,6 @@ def test_edited_segmenter_gets_new_rows():
     assert run(*SEGMENTER)[0] == run(*SEGMENTER, out="fresh")[0] != before[0]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("name", ["score", "saturated"])
 def test_rows_without_a_trial_are_compared_with_the_function(name):
     function = choose_function(name)
@@ -127,7 +124,6 @@ def test_rows_without_a_trial_are_compared_with_the_function(name):
     assert run(*function)[0] == run(*function, out="fresh")[0] != before[0]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("model", [SEGMENTER, (*SCORE, "metrics=[regions,average_drop]")])
 def test_other_rows_without_a_trial_are_compared_with_new_rows_of_one_image(model):
     before = run(*model)
@@ -140,7 +136,6 @@ def test_other_rows_without_a_trial_are_compared_with_new_rows_of_one_image(mode
     assert sorted(edited) == pytest.approx(sorted(fresh))
 
 
-@pytest.mark.thorough
 def test_edit_that_the_trial_misses_is_found_in_the_source():
     def edit(old, new):
         Path("answer_code.py").write_text(CODE.format(channel=0).replace(old, new))
@@ -163,7 +158,6 @@ def test_function_that_fails_on_the_first_image_is_tried_on_the_next():
     assert max(run(*function)[0][-1]) == pytest.approx((3 * 40 + 120) / 4 / 255)
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     "model",
     [

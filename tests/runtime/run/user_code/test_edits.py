@@ -167,7 +167,6 @@ def test_the_differences_have_the_titles_of_the_tables_columns():
     ]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("method", [FUNCTION, PLUGIN])
 def test_an_undone_edit_and_a_comment_cost_only_the_changed_images(method):
     before = evaluate(*method)
@@ -180,7 +179,6 @@ def test_an_undone_edit_and_a_comment_cost_only_the_changed_images(method):
     assert after[0]["scores"] == after[2]["scores"] != before[0]["scores"]
 
 
-@pytest.mark.thorough
 def test_a_second_edit_is_compared_with_the_first():
     means = []
     for old, new in [("-1", "-1"), ("-1", "1"), ("1", "-2")]:
@@ -202,7 +200,6 @@ def test_no_metric_keeps_the_rows_or_orders_of_an_old_version():
     assert untimed(after[:12]) == untimed(evaluate(*PLUGIN, out="fresh")[:12]) and len(after) == 36
 
 
-@pytest.mark.thorough
 def test_an_edited_metric_scores_the_stored_orders():
     before = evaluate(*PLUGIN, "metrics=[first]")
     edit("+ 100", "+ 200")
@@ -247,7 +244,6 @@ def test_functions_that_declare_the_same_version_keep_their_own_rows():
     assert len(evaluate("methods=[mine.py:ours]", "methods.ours.code_version=1")) == 24
 
 
-@pytest.mark.thorough
 def test_an_exception_fails_only_its_image():
     Image.new("RGB", (32, 32)).save("pets/cat/002.png")
     edit("    return", "    assert images.max() > -1\n    return", "mine_helpers.py")

@@ -170,7 +170,6 @@ def gradient(model, images, targets):
     return torch.autograd.grad(output, images)[0]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("changed", "n_recomputed"),
     [
