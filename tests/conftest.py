@@ -188,6 +188,27 @@ def one_thread():
 
 
 @pytest.fixture
+def use_backend(monkeypatch):
+    """Return a function that chooses the compiler's backend, and counts the compiled graphs."""
+    from torch._dynamo.testing import CompileCounterWithBackend
+
+    real_compile = torch.compile
+
+    def choose(backend):
+        counter = CompileCounterWithBackend(backend)
+
+        def compile_with_backend(function, *, options, **arguments):
+            return real_compile(function, backend=counter, **arguments)
+
+        monkeypatch.setattr(torch, "compile", compile_with_backend)
+        return counter
+
+    torch.compiler.reset()
+    yield choose
+    torch.compiler.reset()
+
+
+@pytest.fixture
 def closed_address():
     """Yield a local `host:port` that refuses connections, because it is bound but not listening."""
     with socket.socket() as reserved:

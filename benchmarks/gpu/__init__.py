@@ -1,31 +1,17 @@
-"""Estimate the speed of `run` on a GPU, without a GPU.
+"""Time a whole `run` on the device that is found, beside its limit and beside its peers.
 
-    python -m benchmarks.gpu /data/imagenet-val vit_tiny
-    python -m benchmarks.gpu /data/imagenet-val vit_base engine.precision=mixed --answers resnet18
-    python -m benchmarks.gpu /data/imagenet-val vit_tiny --images 8 --stride 1  # No replay.
+    python -m benchmarks.gpu /data/imagenet-val --model resnet50 --precision mixed
+    python -m benchmarks.gpu /data/imagenet-val --model resnet50 --precision mixed --job heatmaps
 
-The command's own planner chooses the workers and their memory. The defaults describe an A100 in a
-job of `submit=slurm`.
+The job `default` is `pixel-quorum run` without further settings. Its limit is `bare`, a compiled
+forward pass in the same precision, which masks nothing and reads nothing.
 
-The answers of the model are recorded once, and an interrupted recording continues. A replay runs
-the real searches through the real engine, with a GPU's batching, and answers them from the
-recording. It fails if a search requests anything else. Calls and rows are counted exactly. One in
-`--stride` calls of a program is also computed, which gives its operations, its arithmetic, and the
-difference between its values and the recorded values.
+The job `heatmaps` is Grad-CAM, saliency and input x gradient, with whole insertion and deletion
+curves over 49 patches. Its peers are Captum with a plain batched `loop` that masks on the device,
+and Captum with `quantus`, which is installed as for `benchmarks.whole_job`. Both keep PyTorch's
+defaults, and thus TF32 in convolutions. Their batch norms are folded, and six processes decode.
 
-Recording one image of ViT-B takes minutes on a CPU. With `--answers`, the searches therefore follow
-the recording of a cheaper model under the same masking. The sampled calls still launch the named
-model, but skip its arithmetic, so its operations and FLOPs are counted, and no values are compared.
-
-A sampled call is launched again without its arithmetic. Its time on the host is the CPU time of
-that launch, including the interception of each operation, plus `--launch-us` for each operation.
-That overstates the host's time, because the interception is slower than most operations.
-
-On the GPU, an operation takes `--launch-us`, plus the longer of the times for its arithmetic and
-for its memory traffic at the peak rates. `benchmarks.gpu.plain_pass` compares this rule with
-published measurements. The workers are assumed to take turns on the GPU without a loss.
-
-On a real GPU, `pixel-quorum run` itself prints its speed and the GPU's busy share.
-
-Repeated images make the same requests at the same time, which fills the batches.
+All rates are those of the warm program. Our run is warm once all its workers have started, and it
+has finished as many images as it has in flight. Its rate is the slope of its forward passes
+from then on, until it runs out of new images or `--seconds` have passed. Give it enough images.
 """

@@ -46,7 +46,7 @@ from pixel_quorum.inference.engine import Engine
 from pixel_quorum.inference.engine.batching import interpolate_flops
 from pixel_quorum.inference.engine.memory import keep_freed_memory
 from pixel_quorum.inference.game import Coalitions, Objective, Outputs
-from pixel_quorum.inference.game.program import compute_readout
+from pixel_quorum.inference.game.readout import compute_readout
 from pixel_quorum.inference.game.session import EngineCoroutine, ImageSession
 from pixel_quorum.inference.masking.token_drop import TokenDrop
 from pixel_quorum.inference.players import View
@@ -170,7 +170,7 @@ class NaiveSchedule:
             tokens_BL = torch.cat([first_C1, visible_CL + 1], 1).to(x_BLD.device)
             x_BLD = x_BLD.gather(1, tokens_BL[:, :, None].expand(-1, -1, x_BLD.shape[2]))
             logits_BK = vit.forward_head(vit.norm(vit.blocks(x_BLD))).float()
-        return compute_readout(logits_BK, first_C1)[:, 1].cpu()
+        return compute_readout(logits_BK, first_C1.to(logits_BK.device))[:, 1].cpu()
 
 
 def load_vit(name: str, weights: str | None, device: torch.device, precision: str) -> Model:

@@ -18,6 +18,7 @@ class Counters:
         seconds: The time spent on the batches.
         finished: The number of forward passes that the finished images took.
         waited_seconds: The time for which the host has waited for the device.
+        launch_seconds: The time in which the host has launched the batches.
         shrunk_batches: How often a lack of memory has left less than half the initial batch size.
     """
 
@@ -30,6 +31,7 @@ class Counters:
     finished: int = 0
     requests: int = 0
     waited_seconds: float = 0.0
+    launch_seconds: float = 0.0
     shrunk_batches: int = 0
 
     def __add__(self, other: Counters) -> Counters:

@@ -13,6 +13,7 @@ requests to the engine, which batches the requests of many images and sends the 
 
 from collections import defaultdict
 from collections.abc import Container, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, is_dataclass, replace
 from functools import cached_property
 from itertools import groupby
@@ -45,7 +46,7 @@ from ..inference.answers import attach_question, request_question
 from ..inference.engine import Engine, Task
 from ..inference.game import Game, Objective
 from ..inference.game.session import EngineCoroutine, ImageSession
-from ..inference.masking import Masking
+from ..inference.masking import Masking, PixelMasking
 from ..inference.masking.donors import begin_masking
 from ..inference.masking.zero import Zero
 from ..inference.players import Players, View, build_blank_view
@@ -170,7 +171,23 @@ class CurvesWork(Work):
                 image.errors.update(dict.fromkeys(keys, error))
             else:
                 image.samples.update(dict.fromkeys(keys, sample))
+        if regions_HW is not None:
+            for masking in self._list_own_maskings(requested, known):
+                with suppress(ValueError):  # The rows that need this masking fail on their own.
+                    self.begin_masking(image, masking)
         return image
+
+    def _list_own_maskings(self, requested: RequestedRows, known: KnownRows) -> list[Masking]:
+        """List the maskings that the metrics and the searches of some rows bring themselves."""
+        maskings: list[Masking] = []
+        for key, objective in requested:
+            name, scoring = self.results[key]
+            method = self.methods[name]
+            if MetricTraits(scoring.metric).has_curve:
+                maskings.append(scoring.get_masking(objective))
+            if method.searches and (key, objective) not in known:
+                maskings += MethodTraits(method).other_maskings
+        return [masking for masking in dict.fromkeys(maskings) if isinstance(masking, PixelMasking)]
 
     def begin_masking(self, image: PreparedImage, masking: Masking) -> None:
         """Add a masking to an image unless it has it, or raise `ValueError`."""

@@ -2,7 +2,7 @@
 
 import copy
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
@@ -21,6 +21,7 @@ from .cpu_passes.packed_convs import can_run_packed, pack_convolutions
 from .cpu_passes.packed_linears import PackedLinears, pack_linear_layers
 from .cpu_passes.shared_passes import SharingNetwork, share_passes
 from .feature_maps import FeatureMap, find_feature_map, tap_input
+from .half_weights import MaskedParts, cast_weights
 from .layer_outputs import record_layer_outputs
 from .layers import get_module_dtype, make_example_image
 from .logits_adapter import LogitsOf
@@ -60,6 +61,7 @@ class Model:
             None if they rank with the model itself.
         imitates_gpu: Whether a CPU gets the batches of a GPU, in order to test or measure them.
         merged_network: `module` with the network from which a loader has derived it, or None.
+        compiled_step: The `CompiledStep` that evaluates masked images on a GPU, or None.
     """
 
     module: nn.Module
@@ -88,6 +90,8 @@ class Model:
     _shortened_body: Callable[[Tensor], Tensor] | None = field(
         default=None, init=False, repr=False, compare=False
     )
+    _half_parts: MaskedParts | None = field(default=None, init=False, repr=False, compare=False)
+    compiled_step: Any = field(default=None, init=False, repr=False, compare=False)
 
     def encode(self, x_BCHW: Tensor) -> Tensor:
         """Compute the features that the classifier head reads.
@@ -114,17 +118,25 @@ class Model:
         if self.is_mixed and self.device.type == "cuda":  # Tensor cores need this layout.
             x_BCHW = x_BCHW.contiguous(memory_format=torch.channels_last)
         with self.autocast():
+            if self._half_parts is not None:
+                return self._half_parts.body(x_BCHW)
             return (self._shortened_body or self.encode)(x_BCHW)
 
     @contextmanager
     def autocast(self) -> Iterator[None]:
         """Give the body the precision and the kernels for masked images. The head stays outside."""
-        with ExitStack() as stack:
-            if self.is_mixed:
-                stack.enter_context(torch.autocast(self.device.type, self.mixed_dtype))
-            if self._packed_linears is not None:
-                stack.enter_context(self._packed_linears.redirect())
+        precision = kernels = nullcontext()
+        if self.is_mixed:
+            precision = torch.autocast(self.device.type, self.mixed_dtype)
+        if self._packed_linears is not None:
+            kernels = self._packed_linears.redirect()
+        with precision, kernels:
             yield
+
+    @property
+    def masked_parts(self) -> MaskedParts:
+        """The body and its Vision Transformer for masked images. Run them under `autocast`."""
+        return self._half_parts or MaskedParts(self.body, self.transformer)
 
     def classify(self, features_BD: Tensor) -> Tensor:
         """Apply the classifier head.
@@ -279,8 +291,9 @@ class Model:
         raise UsageError(f"layer={name}: The model has no such module. {suggestion}")
 
     def with_packed_weights(self, *, folds_norms: bool = False) -> Model:
-        """Return this model with faster passes on a CPU; see `pixel_quorum.models.cpu_passes`.
+        """Return this model with its weights in the form in which its device computes fastest.
 
+        For a CPU, see `pixel_quorum.models.cpu_passes`. A GPU gains only in mixed precision.
         The module is not changed, and its weights must not change afterwards. Passes with gradients
         are not affected.
 
@@ -290,7 +303,10 @@ class Model:
         Returns:
             A model that shares its module with this one, and may hold a second copy of the weights.
         """
-        if self.device.type != "cpu" or self.dtype != torch.float32:
+        if self.uses_gpu_batching:
+            lacks_half_weights = self.is_mixed and self._half_parts is None
+            return self._with_half_weights() if lacks_half_weights else self
+        if self.dtype != torch.float32:
             return self
         x_1CHW = self.make_example_image()
         x_BCHW = torch.cat([x_1CHW, x_1CHW / 2]).contiguous(memory_format=torch.channels_last)
@@ -302,6 +318,30 @@ class Model:
         object.__setattr__(model, "_packed_body", packed)
         object.__setattr__(model, "_packed_linears", pack_linear_layers(self.body, x_BCHW))
         object.__setattr__(model, "_shortened_body", self._shorten_body(x_1CHW))
+        return model
+
+    def _with_half_weights(self) -> Model:
+        """Return this model with a 16-bit copy of its body's weights, if it runs with the copy."""
+        parts = MaskedParts(self.body, self.transformer)
+        x_1CHW = self.make_example_image()
+        half_parts = cast_weights(parts, self.mixed_dtype, self.autocast, x_1CHW)
+        model = copy.copy(self)
+        object.__setattr__(model, "_half_parts", half_parts)
+        return model
+
+    def with_compiled_step(self, step: Any) -> Model:
+        """Return this model with another `compiled_step`.
+
+        Args:
+            step: A step that has been compiled for this model, or None for the plain step.
+
+        Returns:
+            A model that shares the module, and all that has been measured about it, with this one.
+        """
+        if step is self.compiled_step:
+            return self
+        model = copy.copy(self)
+        object.__setattr__(model, "compiled_step", step)
         return model
 
     @torch.no_grad()
@@ -346,6 +386,8 @@ class Model:
         model = copy.copy(self)
         vars(model).pop("_unmerged", None)
         object.__setattr__(model, "is_mixed", is_mixed)
+        if is_mixed != self.is_mixed:
+            vars(model).update(_half_parts=None, compiled_step=None)
         return model
 
     @property

@@ -1,12 +1,10 @@
 """Compare `engine.precision=mixed` with fp32 on a run's own images, maskings and device."""
 
 import logging
-from itertools import islice
 
 from ..core.facts import Fact
 from ..errors import UsageError
 from ..inference.fast_copies.half import has_native_bf16
-from ..inference.game.pass_sample import PassSample
 from ..inference.game.precision_trial import (
     CHECKED_IMAGES,
     PrecisionTrial,
@@ -15,9 +13,8 @@ from ..inference.game.precision_trial import (
 )
 from ..models import Model
 from ..models.recorded_options import log_once
-from ..studies.base.registry import build_forecast
 from ..studies.base.work import Work
-from .sampling import draw_from_all_classes
+from .timed_images import sample_passes
 
 TIMED_IMAGES = 4
 
@@ -38,7 +35,7 @@ def check_precision(work: Work) -> dict[str, Fact]:
             logging.INFO,
             "This CPU has no bf16 instructions, so engine.precision=mixed is slower than fp32.",
         )
-    if (sample := _sample_passes(work, CHECKED_IMAGES)) is None:
+    if (sample := sample_passes(work, CHECKED_IMAGES)) is None:
         raise UsageError(
             "engine.precision=mixed: The model cannot be compared with fp32, because `answer` is "
             "set or no sampled image is readable. Use engine.precision=fp32."
@@ -50,18 +47,9 @@ def try_mixed_precision(work: Work) -> PrecisionTrial | None:
     """Time a work in both precisions, or return None if its device cannot gain."""
     if not _has_fast_format(work.model):
         return None
-    sample = _sample_passes(work, TIMED_IMAGES)
+    sample = sample_passes(work, TIMED_IMAGES)
     return sample and time_mixed_precision(sample)
 
 
 def _has_fast_format(model: Model) -> bool:
     return model.device.type != "cpu" or has_native_bf16()
-
-
-def _sample_passes(work: Work, n_images: int) -> PassSample | None:
-    """Prepare images of different classes. Every worker of a run draws the same images."""
-    forecast = build_forecast(work, work.expected_rows, ())
-    if forecast is None:
-        return None
-    drawn = islice(draw_from_all_classes(work.data, work.model.n_classes), n_images)
-    return forecast.sample_passes([image.ref for image in drawn])

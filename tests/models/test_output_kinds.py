@@ -20,7 +20,7 @@ from pixel_quorum.curves.study import summarize_curves
 from pixel_quorum.data.shards import Shards
 from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.engine import Engine
-from pixel_quorum.inference.game.program import PREDICTED_CLASS, compute_readout
+from pixel_quorum.inference.game.readout import PREDICTED_CLASS, compute_readout
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.inference.players.patch_grid import PatchGrid
 from pixel_quorum.jobs import run as main_job

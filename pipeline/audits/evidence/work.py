@@ -20,7 +20,7 @@ from ...data.content import PLAYERS_INPUT, add_inputs
 from ...errors import UsageError
 from ...inference.engine import Task
 from ...inference.game import create_sample_rng
-from ...inference.game.program import PREDICTED_CLASS
+from ...inference.game.readout import PREDICTED_CLASS
 from ...inference.game.session import EngineCoroutine, ImageSession
 from ...inference.masking import Masking, count_image_tokens
 from ...inference.masking.donors import begin_masking

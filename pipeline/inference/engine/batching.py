@@ -21,7 +21,13 @@ import torch
 from ...core.counters import Counters
 from ...core.system.devices import NO_HANDLE_PHRASE, may_fit_in_smaller_batch, release_cached_memory
 from ...models import Model
-from .budget import TokenBudget, get_size_step
+from .budget import (
+    FULL_PADDED_BATCH_FRACTION,
+    PADDED_SIGNIFICANT_BITS,
+    TokenBudget,
+    count_spare_rows,
+    get_size_step,
+)
 from .device import measure_elapsed_seconds, record_timestamp
 from .flops import TotalFlopCounter
 from .memory import keep_freed_memory
@@ -35,6 +41,8 @@ CPU_TOKENS_PER_BATCH = 2352
 GPU_TOKENS_PER_BATCH = 32768
 GPU_QUEUED_BATCHES = 3
 """With only two, a GPU finishes a small batch before the host has answered a large one."""
+MAX_PADDED_ROWS = 32
+"""Up to this many rows, padding costs a GPU less than another batch for the remainder."""
 MAX_CPU_BUDGET_GROWTH = 4
 """The factor by which a budget may grow on a CPU, where too large a batch raises no error."""
 MAX_IMAGES_IN_FLIGHT = 256
@@ -51,6 +59,7 @@ class _ProgramState:
     program: Program
     budget: TokenBudget
     mixes_lengths: bool
+    pads_batches: bool
     flops_by_length: dict[int, float] = field(default_factory=dict)
     has_lacked_handle: bool = False
 
@@ -116,6 +125,12 @@ class Engine:
         tokens_per_request = max(1, rows_per_request * tokens_per_row)
         n_images = -(-2 * self.tokens_per_batch // tokens_per_request)  # Rounded up.
         return max(2, min(MAX_IMAGES_IN_FLIGHT, n_images))
+
+    def enlarge_batches(self, tokens_per_batch: int) -> None:
+        """Let batches start at a larger size that was measured, unless their size is fixed."""
+        if not self._has_fixed_budget and tokens_per_batch > self.tokens_per_batch:
+            self.tokens_per_batch = tokens_per_batch
+            self.restore_budgets()
 
     def forget_programs_with_networks(self) -> None:
         """Drop what is known about the programs that hold a network, so that it can be freed."""
@@ -245,11 +260,18 @@ class Engine:
         """Return the state of a program, which is created for its first request."""
         state = self._programs.get(program)
         if state is None:
-            mixes_lengths = getattr(program, "mixes_lengths", None)
-            mixes = mixes_lengths is not None and mixes_lengths(self.model)
-            state = _ProgramState(program, self._create_budget(program), mixes)
+            mixes = self._ask_program(program, "mixes_lengths")
+            pads = self._ask_program(program, "pads_batches")
+            state = _ProgramState(program, self._create_budget(program), mixes, pads)
+            if pads:
+                state.budget.full_fraction = FULL_PADDED_BATCH_FRACTION
             self._programs[program] = state
         return state
+
+    def _ask_program(self, program: Program, question: str) -> bool:
+        """Call an optional method of a program. The answer is False if it has none."""
+        method = getattr(program, question, None)
+        return method is not None and method(self.model)
 
     def _create_budget(self, program: Program) -> TokenBudget:
         tokens, growing = self.tokens_per_batch, not self._has_fixed_budget
@@ -288,25 +310,36 @@ class Engine:
         pieces = [entry.get_rows() for entry in entries]
         start = record_timestamp(self.model.device)
         forwards_before = self.counters.forwards
+        launched_at = time.perf_counter()
         try:
             outputs = self._run_program(key, entries, pieces)
         except Exception as error:
             self._handle_failure(key, entries, error)
             return
         end = record_timestamp(self.model.device)
+        self.counters.launch_seconds += time.perf_counter() - launched_at
         forwards = self.counters.forwards - forwards_before
         self._launched.append(_Batch(key, entries, pieces, outputs, start, end, forwards))
 
     def _round_batch_tokens(self, key: PoolKey, tokens: int) -> int:
         """Round a GPU's batch down to one of a few sizes. The other rows wait for the next batch.
 
-        A single task is served whole, because no other rows could join its remainder.
+        A single task is served whole, because no other rows could join its remainder. So is a
+        small batch of a program that pads it.
         """
         state, length = key
-        if not self.model.uses_gpu_batching or state.mixes_lengths or self.in_flight == 1:
+        if not self.model.uses_gpu_batching or state.mixes_lengths:
             return tokens
         n_rows = tokens // length
-        return length * (n_rows - n_rows % get_size_step(n_rows))
+        is_served_whole = self.in_flight == 1
+        size_step = get_size_step(n_rows)
+        if state.pads_batches:
+            fits_padded = (n_rows + count_spare_rows(n_rows)) * length <= state.budget.tokens
+            # The first batch gives the FLOPs of a row, which padding would inflate.
+            may_pad = fits_padded and bool(state.flops_by_length)
+            is_served_whole = may_pad and (is_served_whole or n_rows <= MAX_PADDED_ROWS)
+            size_step = get_size_step(n_rows, PADDED_SIGNIFICANT_BITS)
+        return tokens if is_served_whole else length * (n_rows - n_rows % size_step)
 
     def _run_program(self, key: PoolKey, entries: list[QueuedRows], pieces: list[BatchRows]) -> Any:
         """Launch a program on a batch, add its FLOPs to the counters, and return its outputs."""
@@ -320,9 +353,11 @@ class Engine:
                 flop_counter = TotalFlopCounter()
             else:
                 flops_by_length[pool_length] = 0.0
+        # The counter cannot see into compiled code.
+        model = self.model if flop_counter is None else self.model.with_compiled_step(None)
         # Programs may rely on gradients, even if the engine's caller has turned them off.
         with torch.inference_mode(False), torch.enable_grad(), flop_counter or nullcontext():
-            outputs = state.program.launch(self.model, pieces, self._count_forwards)
+            outputs = state.program.launch(model, pieces, self._count_forwards)
         if flop_counter is not None:
             flops_by_length[pool_length] = flop_counter.get_total_flops() / rows_by_length.total()
         for length, n_rows in rows_by_length.items():

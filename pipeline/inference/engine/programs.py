@@ -33,7 +33,8 @@ class Program(Protocol):
     dataclass whose fields are everything that determines its result.
 
     A program whose `launch` takes rows of different sizes says so with the optional method
-    `mixes_lengths(model)`.
+    `mixes_lengths(model)`. With `pads_batches(model)`, a program says that it pads each batch to
+    one of a few sizes, so that the engine prefers batches of these sizes.
     """
 
     def lengths(self, model: Model, rows: Any, /) -> int | np.ndarray:
@@ -81,6 +82,11 @@ class ProgramWrapper:
     def lengths(self, model: Model, rows: Any, /) -> int | np.ndarray:
         """Return the size of each row in tokens, as the wrapped program counts it."""
         return self.program.lengths(model, rows)
+
+    def pads_batches(self, model: Model, /) -> bool:
+        """Return whether the wrapped program pads its batches."""
+        pads_batches = getattr(self.program, "pads_batches", None)
+        return pads_batches is not None and pads_batches(model)
 
     def answer(self, outputs: Any, pieces: list[Any], /) -> list[Any]:
         """Let the wrapped program split the outputs of a batch."""

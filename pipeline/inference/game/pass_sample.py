@@ -10,20 +10,31 @@ from torch import Tensor
 from ...models import Model
 from ...models.questions import Question
 from ..answers import attach_question
-from ..engine import Engine
-from ..masking import Masking
+from ..engine import Counters, Engine
+from ..masking import Masking, count_image_tokens
 from ..players import View
 from .outputs import Outputs
 from .queries import Coalitions
 from .session import EngineCoroutine, ImageSession
 
+MAX_GPU_ROWS = 512
+"""A larger batch is hardly faster, and needs more images in flight to fill it."""
+
 
 class TimedPasses(NamedTuple):
-    """The device time of a run's average pass, and the time and the outputs under each masking."""
+    """The time of a sample's passes.
+
+    Attributes:
+        seconds_per_forward: The device time of a run's average pass.
+        seconds_by_masking: The device time of a pass under each masking.
+        outputs: The outputs of each image under each masking.
+        launch_s_per_forward: The time in which the host launches a run's average pass.
+    """
 
     seconds_per_forward: float
     seconds_by_masking: dict[Masking, float]
     outputs: list[Outputs]
+    launch_s_per_forward: float
 
 
 class PassSample:
@@ -51,7 +62,8 @@ class PassSample:
     ):
         self.model = model
         self._question = question
-        self._engine = Engine(model, counts_flops=False)
+        tokens = MAX_GPU_ROWS * count_image_tokens(model) if model.uses_gpu_batching else None
+        self._engine = Engine(model, tokens_per_batch=tokens, counts_flops=False)
         self._shares = {masking: n / sum(forwards.values()) for masking, n in forwards.items()}
         self._sessions = [ImageSession(model, view, regions_HW, "") for view in views]
         started_at = time.monotonic()
@@ -64,19 +76,22 @@ class PassSample:
     def time_passes(self, rows_per_image: int, model: Model | None = None) -> TimedPasses:
         """Evaluate coalitions whose sizes are spread evenly, as those of a curve are.
 
-        `model` is the sample's model in another precision.
+        `model` is the sample's model in another precision, or with a compiled step.
         """
         self._engine.model = model or self.model
         outputs: list[Outputs] = []
         by_masking = {}
-        for masking in self._shares:
+        launch_s = 0.0
+        for masking, share in self._shares.items():
+            self._engine.counters = counters = Counters()
             results = self._run([_evaluate(x, masking, rows_per_image) for x in self._sessions])
             results.sort(key=lambda result: self._sessions.index(result[0]))
             outputs += [own_outputs for _, own_outputs, _ in results]
             seconds = sum(own_seconds for _, _, own_seconds in results)
             by_masking[masking] = seconds / (len(results) * rows_per_image)
+            launch_s += share * counters.launch_seconds / (len(results) * rows_per_image)
         mean_s = sum(share * by_masking[masking] for masking, share in self._shares.items())
-        return TimedPasses(mean_s, by_masking, outputs)
+        return TimedPasses(mean_s, by_masking, outputs, launch_s)
 
     def _run(self, tasks: list[EngineCoroutine]) -> list:
         if self._question is not None:

@@ -114,6 +114,8 @@ def time_mixed_precision(sample: PassSample) -> PrecisionTrial:
 def _run_round(sample: PassSample, n_rows: int) -> tuple[PrecisionTrial, float, float]:
     """Return the changes, and the seconds of a pass in fp32 and in mixed precision."""
     model = sample.model.with_mixed_precision()
+    if model.uses_gpu_batching:
+        model = model.with_packed_weights()
     name = FORMAT_NAMES[model.mixed_dtype]
     full = sample.time_passes(n_rows, model.with_mixed_precision(False))
     try:

@@ -1,25 +1,27 @@
 """The engine program that evaluates the coalitions of many images in shared batches."""
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from textwrap import shorten
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple, cast
 
 import numpy as np
 import torch
 from torch import Tensor
 
 from ...core.components import get_component_name
+from ...core.system.devices import copy_array_to_device
 from ...errors import UsageError
-from ...models import Model, OutputKind
+from ...models import Model
+from ...models.questions import QuestionNetwork
 from ..engine import ForwardCounter, ProgramWrapper
-from ..engine.device import to_device, to_host
-from ..masking import ImageCoalitions, Masking
+from ..engine.budget import count_spare_rows
+from ..engine.device import to_host
+from ..masking import ImageCoalitions, Masking, PixelMasking
+from ..masking.pixel_masking import has_standard_composition
 from ..masking.token_drop import TokenDrop, can_pack_rows
 from .outputs import Outputs
-
-PREDICTED_CLASS = -1
-"""A placeholder for a class index. It stands for the class that is predicted for each row."""
+from .readout import keep_classes
+from .step import COMPILED_CLASSES, StepOutputs, read_features, run_step
 
 
 class ReadoutSpec(NamedTuple):
@@ -96,26 +98,52 @@ class CoalitionProgram:
         # A plugin's subclass may rely on equal lengths.
         return type(self.masking) is TokenDrop and can_pack_rows(model)
 
+    def pads_batches(self, model: Model) -> bool:
+        """Return whether batches go through the step of a GPU, which pads them."""
+        # A network that answers a question about each image needs exactly one image for each row.
+        return (
+            model.uses_gpu_batching
+            and has_standard_composition(self.masking)
+            and not isinstance(model.module, QuestionNetwork)
+        )
+
     def launch(
         self, model: Model, pieces: list[CoalitionRows], count_forwards: ForwardCounter
     ) -> BatchReadout:
         """Run one forward pass for each coalition, and start to copy the readout to the host."""
-        images = [ImageCoalitions(piece.prepared, piece.coalitions_CN) for piece in pieces]
+        parts = [ImageCoalitions(piece.prepared, piece.coalitions_CN) for piece in pieces]
         classes_BT = _stack_requested_classes(pieces)
-        needs_entropy = any(piece.readout.entropy for piece in pieces)
-        needs_features = any(piece.readout.features for piece in pieces)
+        n_rows = len(classes_BT)
         with torch.inference_mode():
-            features_BD = self.masking.encode(model, images)
-            logits_BK = model.classify(features_BD).float()
-            n_classes = logits_BK.shape[1]
-            # An invalid class must not fail the whole batch. The caller checks it with n_classes.
-            index_BT = torch.from_numpy(np.minimum(classes_BT, n_classes - 1))
-            read_BR = to_host(
-                compute_readout(logits_BK, index_BT, entropy=needs_entropy, output=model.output)
-            )
-            features_BD = to_host(features_BD.float()) if needs_features else None
-        count_forwards(len(classes_BT))
-        return BatchReadout(read_BR, features_BD, n_classes, model.is_multi_label, model.is_mixed)
+            if self.pads_batches(model):
+                outputs = self._run_step(model, parts, classes_BT)
+            else:
+                outputs = read_features(
+                    model,
+                    self.masking.encode(model, parts),
+                    copy_array_to_device(classes_BT, model.device),
+                    entropy=any(piece.readout.entropy for piece in pieces),
+                )
+            read_BR = to_host(outputs.read_BR[:n_rows])
+            features_BD = None
+            if any(piece.readout.features for piece in pieces):
+                features_BD = to_host(outputs.features_BD[:n_rows].float())
+        count_forwards(n_rows)
+        return BatchReadout(
+            read_BR, features_BD, outputs.n_classes, model.is_multi_label, model.is_mixed
+        )
+
+    def _run_step(
+        self, model: Model, parts: list[ImageCoalitions], classes_BT: np.ndarray
+    ) -> StepOutputs:
+        """Pad a batch to the next size of the step, and launch the step."""
+        n_rows, n_classes = classes_BT.shape
+        n_spare_rows = count_spare_rows(n_rows)
+        rows = cast(PixelMasking, self.masking).gather_rows(model, parts, n_rows + n_spare_rows)
+        padding = ((0, n_spare_rows), (0, max(0, COMPILED_CLASSES - n_classes)))
+        index_BT = copy_array_to_device(np.pad(classes_BT, padding), model.device)
+        step = model.compiled_step.run if model.compiled_step else run_step
+        return step(model, rows, index_BT)
 
     def answer(
         self, batch: BatchReadout, pieces: list[CoalitionRows]
@@ -125,17 +153,16 @@ class CoalitionProgram:
         A request whose outputs hold a NaN gets a UsageError as its answer. The error is not raised.
         """
         read_BR = batch.read_BR.numpy()
-        n_batch_classes = (read_BR.shape[1] - 2) // 2
         batch_has_nan = np.isnan(read_BR[:, :-2]).any()
+        class_counts = {len(piece.readout.classes) for piece in pieces}
+        reads_by_count = {count: keep_classes(read_BR, range(count)) for count in class_counts}
         answers: list[Outputs | UsageError] = []
         stop = 0
         for piece in pieces:
             classes, needs_entropy, needs_features = piece.readout
             start = stop
             stop += len(piece)
-            read_CR = read_BR[start:stop]
-            if len(classes) < n_batch_classes:
-                read_CR = keep_classes(read_CR, range(len(classes)))
+            read_CR = reads_by_count[len(classes)][start:stop]
             if batch_has_nan:
                 is_nan_C = np.isnan(read_CR[:, :-2]).any(1)
                 if is_nan_C.any():
@@ -186,46 +213,6 @@ class FullPrecisionProgram(ProgramWrapper):
     def launch(self, model: Model, pieces: list[Any], count_forwards: ForwardCounter) -> Any:
         """Launch the wrapped program without autocast."""
         return self.program.launch(model.with_mixed_precision(False), pieces, count_forwards)
-
-
-def compute_readout(
-    logits_BK: Tensor, index_BT: Tensor, *, entropy: bool = False, output: OutputKind = "softmax"
-) -> Tensor:
-    """Reduce the logits of a batch to the few values that `Outputs` holds.
-
-    Under a softmax, the log-odds of class t are z_t - logsumexp_{j != t} z_j. Unlike
-    log p - log(1 - p), this form does not saturate. For a sigmoid or scalar output, the log-odds
-    equal the logits, and the entropy over classes is undefined (NaN).
-
-    `index_BT` holds each row's classes on the host, and may contain `PREDICTED_CLASS`. Each row of
-    the result (B, 2T + 2) holds T logits, T log-odds, the predicted class and the entropy. Without
-    `entropy`, the last column repeats the prediction.
-    """
-    prediction_B1 = logits_BK.argmax(1, keepdim=True)
-    reads_prediction = (index_BT.numpy() == PREDICTED_CLASS).any()
-    index_BT = to_device(index_BT, logits_BK.device)
-    if reads_prediction:
-        index_BT = torch.where(index_BT == PREDICTED_CLASS, prediction_B1, index_BT)
-    logits_BT = logits_BK.gather(1, index_BT)
-    prediction_B1 = prediction_B1.float()
-    if output != "softmax":
-        last_column_B1 = torch.full_like(prediction_B1, torch.nan) if entropy else prediction_B1
-        return torch.cat([logits_BT, logits_BT, prediction_B1, last_column_B1], 1)
-    log_odds = []
-    for t in range(index_BT.shape[1]):
-        other_logits_BK = logits_BK.scatter(1, index_BT[:, t : t + 1], -torch.inf)
-        log_odds.append(logits_BT[:, t : t + 1] - other_logits_BK.logsumexp(1, keepdim=True))
-    last_column_B1 = prediction_B1
-    if entropy:
-        log_p_BK = logits_BK.log_softmax(1)
-        last_column_B1 = -(log_p_BK.exp() * log_p_BK).sum(1, keepdim=True)
-    return torch.cat([logits_BT, *log_odds, prediction_B1, last_column_B1], 1)
-
-
-def keep_classes(read_CR: np.ndarray, positions: Sequence[int]) -> np.ndarray:
-    """Reduce the logits and log-odds of a readout to those of the classes at some positions."""
-    n_read = (read_CR.shape[1] - 2) // 2
-    return read_CR[:, [*positions, *(n_read + position for position in positions), -2, -1]]
 
 
 def _stack_requested_classes(pieces: list[CoalitionRows]) -> np.ndarray:

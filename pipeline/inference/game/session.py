@@ -31,15 +31,9 @@ from ..players import View, compute_area_fractions
 from .cache import CoalitionCache
 from .definition import Game
 from .outputs import Outputs
-from .program import (
-    PREDICTED_CLASS,
-    CoalitionProgram,
-    CoalitionRows,
-    FullPrecisionProgram,
-    ReadoutSpec,
-    keep_classes,
-)
+from .program import CoalitionProgram, CoalitionRows, FullPrecisionProgram, ReadoutSpec
 from .queries import Coalitions, GameContext, Query, VariantGameQuery
+from .readout import PREDICTED_CLASS, keep_classes
 
 type EngineCoroutine[Result] = Generator[Request, Reply, Result]
 """A coroutine that yields engine requests, is sent their replies, and returns a result."""
@@ -105,6 +99,7 @@ class ImageSession:
         self._prepared: dict[Masking, Any] = {}
         self._full_outputs: Outputs | None = None
         self._empty_outputs: dict[tuple[Masking, tuple[int, ...]], Outputs] = {}
+        self._games: dict[Masking, Game] = {}
 
     @property
     def full_outputs(self) -> Outputs:
@@ -155,11 +150,16 @@ class ImageSession:
         self.classes = tuple(dict.fromkeys(read_classes))
         read_1R = keep_classes(outputs.read_CR, list(map(read_classes.index, self.classes)))
         self._full_outputs = replace(outputs, classes=self.classes, read_CR=read_1R)
-        self._empty_outputs = {}  # They may belong to another image or model.
+        self._empty_outputs, self._games = {}, {}  # They may belong to another image or model.
         return prediction, outputs.n_classes
 
     def open_game(self, masking: Masking) -> EngineCoroutine[Game]:
-        """Evaluate the empty coalition and build the `Game`. Call `evaluate_full_image` first."""
+        """Return the `Game`, whose empty coalition is evaluated once for each masking.
+
+        Call `evaluate_full_image` first.
+        """
+        if masking in self._games and self._games[masking].ends.classes == self.classes:
+            return self._games[masking]
         yield from self.prepare(masking)
         n_players = len(self.share_N)
         empty_key = (masking, self.classes)
@@ -167,7 +167,7 @@ class ImageSession:
             empty_1N = torch.zeros(1, n_players, dtype=torch.bool)
             reply = yield self.get_context(masking).request(Coalitions(empty_1N, entropy=True))
             self._empty_outputs[empty_key] = reply.answer
-        return Game(
+        game = self._games[masking] = Game(
             n_players=n_players,
             key=self.key,
             ends=Outputs.cat([self._empty_outputs[empty_key], self.full_outputs]),
@@ -178,6 +178,7 @@ class ImageSession:
             tokens=isinstance(masking, TokenDrop) and supports_frozen_tokens(self.model),
             mixed_dtype=self.model.mixed_dtype if self.model.is_mixed else None,
         )
+        return game
 
     def play[Result](
         self, coroutine: Generator[Query, Any, Result], masking: Masking
@@ -239,6 +240,9 @@ class ImageSession:
         The variant may replace the image, the players or the masking, and may wrap the programs.
         The result is the coroutine's return value and its cost.
         """
+        changes = (query.cut, query.through, query.image, query.opacity_HW)
+        if all(change is None for change in changes):  # This session serves any masking.
+            return (yield from self._play_variant(query, query.masking or masking))
         view = self.view if query.image is None else self.view.with_image(query.image(self.view))
         if (opacity_HW := query.opacity_HW) is not None:
             fill_CHW = query.masking.fill(self.model, view.image_CHW)
@@ -258,7 +262,7 @@ class ImageSession:
     def _play_variant(
         self, query: VariantGameQuery, masking: Masking
     ) -> EngineCoroutine[tuple[Any, CoroutineCost]]:
-        """Open the game of this variant session, and run the query's coroutine in it."""
+        """Open a game of this session, and run the query's coroutine in it."""
         if query.through or query.image or query.opacity_HW is not None:
             # Another model or image makes the inherited outputs for the full image invalid.
             yield from self.evaluate_full_image(masking, self.classes[0])

@@ -1,7 +1,8 @@
 """Build a batch of masked images (B, C, H, W) from images and fills.
 
-A CPU is limited by the work per pixel, and a GPU by the number of operations, so each has its own
-function. Their results are equal. In tensor names, I counts the images and R the runs of an image.
+A CPU is limited by the work per pixel, so it copies runs of pixels. A GPU is limited by the number
+of operations, so it selects the pixels of all rows at once, from images that stay on the device.
+The results are equal. In tensor names, R counts the runs of an image, S the slots and F the fills.
 """
 
 from functools import cached_property
@@ -14,6 +15,7 @@ from torch import Tensor
 from ...core.system.devices import choose_memory_format, copy_array_to_device
 from ...models import Model
 from .protocol import ImageCoalitions
+from .slots import Slot, open_slots
 
 
 class _PixelRuns(NamedTuple):
@@ -45,6 +47,14 @@ class ImageWithFill(_ImageTensors):
         regions_P: The player of each pixel, flattened to P = H * W.
     """
 
+    _slot: Slot | None = None
+
+    def occupy_slot(self, device: torch.device) -> Slot:
+        """Return this image's slot on a device, to which the first call copies it."""
+        if self._slot is None:
+            self._slot = open_slots(device, self.image_CHW.dtype, self.image_CHW.shape).add(*self)
+        return self._slot
+
     @cached_property
     def runs(self) -> _PixelRuns:
         """The longest possible runs, in the image's dtype. The tensors must be on the CPU."""
@@ -63,8 +73,7 @@ def compose_by_copying(model: Model, parts: list[ImageCoalitions]) -> Tensor:
     masked_bytes = _view_bytes(masked_BHWC).reshape(len(masked_BHWC), -1)
     start = 0
     for prepared, coalitions_CN in parts:
-        image = prepared if isinstance(prepared, ImageWithFill) else ImageWithFill(*prepared)
-        source, player_R, index_R = image.runs
+        source, player_R, index_R = _as_image(prepared).runs
         index_CR = (coalitions_CN.numpy() * len(index_R)).take(player_R, 1)
         index_CR += index_R
         rows = masked_bytes[start : start + len(index_CR)]
@@ -74,23 +83,61 @@ def compose_by_copying(model: Model, parts: list[ImageCoalitions]) -> Tensor:
     return masked_BHWC.permute(0, 3, 1, 2).to(model.dtype)
 
 
-def compose_in_few_operations(model: Model, parts: list[ImageCoalitions]) -> Tensor:
-    """Mask all rows together, with a number of operations that does not depend on the images."""
-    images, fills, regions = zip(*(part.prepared for part in parts), strict=True)
+class ResidentRows(NamedTuple):
+    """The rows of a batch, as indices into tensors that are on the device.
+
+    Attributes:
+        images_SCHW: The image in each slot.
+        fills_FCHW: The values of hidden pixels, for each slot or for each row.
+        regions_SP: The player of each pixel of each slot.
+        slot_B: The slot of each row.
+        fill_B: The index of each row's fill.
+        visible_BN: The coalition of each row.
+    """
+
+    images_SCHW: Tensor
+    fills_FCHW: Tensor
+    regions_SP: Tensor
+    slot_B: Tensor
+    fill_B: Tensor
+    visible_BN: Tensor
+
+    def mark_visible_pixels(self) -> Tensor:
+        """Return whether each pixel of each row is visible, (B, H, W)."""
+        regions_BP = self.regions_SP.index_select(0, self.slot_B).long()
+        return self.visible_BN.gather(1, regions_BP).unflatten(1, self.images_SCHW.shape[2:])
+
+
+def gather_resident_rows(model: Model, parts: list[ImageCoalitions], n_rows: int) -> ResidentRows:
+    """Upload the coalitions of a batch, and pad it to `n_rows` with its last image, all hidden."""
+    own_slots = [_as_image(part.prepared).occupy_slot(model.device) for part in parts]
     coalitions = [part.coalitions_CN.numpy() for part in parts]
-    sizes = list(map(len, coalitions))
-    visible_BN = np.zeros((sum(sizes), max(sets.shape[1] for sets in coalitions)), dtype=bool)
-    for stop, sets_CN in zip(np.cumsum(sizes).tolist(), coalitions, strict=True):
-        visible_BN[stop - len(sets_CN) : stop, : sets_CN.shape[1]] = sets_CN
-    image_B = copy_array_to_device(np.arange(len(parts)).repeat(sizes), model.device)
-    regions_BP = torch.stack(regions).long().index_select(0, image_B)
-    visible_BP = copy_array_to_device(visible_BN, model.device).gather(1, regions_BP)
-    if len({fill.shape for fill in fills}) > 1 or fills[0].ndim != 3:
-        fills = [fill.expand_as(images[0]) for fill in fills]
+    slot_B = np.full(n_rows, own_slots[-1].index)
+    visible_BN = np.zeros((n_rows, max(sets_CN.shape[1] for sets_CN in coalitions)), dtype=bool)
+    start = 0
+    for slot, sets_CN in zip(own_slots, coalitions, strict=True):
+        stop = start + len(sets_CN)
+        slot_B[start:stop] = slot.index
+        visible_BN[start:stop, : sets_CN.shape[1]] = sets_CN
+        start = stop
+    slots = own_slots[0].slots
+    device_slot_B = copy_array_to_device(slot_B, model.device)
+    return ResidentRows(
+        slots.images_SCHW,
+        slots.fills_SCHW,
+        slots.regions_SP,
+        slot_B=device_slot_B,
+        fill_B=device_slot_B.clone(),  # Compiled code would rely on their being one tensor.
+        visible_BN=copy_array_to_device(visible_BN, model.device),
+    )
+
+
+def select_pixels(model: Model, rows: ResidentRows) -> Tensor:
+    """Take each pixel of each row from its image or from its fill."""
     masked_BCHW = torch.where(
-        visible_BP.view(-1, 1, *model.input_hw),
-        torch.stack(images).index_select(0, image_B),
-        torch.stack(fills).index_select(0, image_B),
+        rows.mark_visible_pixels()[:, None],
+        rows.images_SCHW.index_select(0, rows.slot_B),
+        rows.fills_FCHW.index_select(0, rows.fill_B),
     )
     return convert_for_model(masked_BCHW, model)
 
@@ -98,6 +145,11 @@ def compose_in_few_operations(model: Model, parts: list[ImageCoalitions]) -> Ten
 def convert_for_model(x_BCHW: Tensor, model: Model) -> Tensor:
     """Give a batch the dtype and the memory layout in which a model computes."""
     return x_BCHW.to(model.dtype, memory_format=choose_memory_format(model.device, model.dtype))
+
+
+def _as_image(prepared: tuple[Tensor, Tensor, Tensor]) -> ImageWithFill:
+    """Accept a plain tuple too, which a plugin's `prepare` may return."""
+    return prepared if isinstance(prepared, ImageWithFill) else ImageWithFill(*prepared)
 
 
 def _view_bytes(tensor: Tensor) -> np.ndarray:

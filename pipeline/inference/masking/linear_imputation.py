@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import ClassVar
 
+import numpy as np
 import torch
 from torch import Tensor
 
@@ -16,7 +17,7 @@ from ...core.components.limits import Component, at_least, setting
 from ...models import Model
 from ...models.colours import mix_channels
 from ..engine.device import to_device
-from .composition import convert_for_model
+from .composition import ResidentRows, convert_for_model
 from .multigrid import fill_harmonically
 from .pixel_masking import PixelMasking
 from .protocol import ImageCoalitions
@@ -42,28 +43,40 @@ class LinearImputation(PixelMasking, Component, place="masking"):
         """Return a zero (1, 1, 1), the value of pixels that cannot be interpolated."""
         return torch.zeros((1, 1, 1), device=image_CHW.device)
 
-    def compose(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
-        """Return the masked images (B, C, H, W), on the model's device and in its dtype.
+    def gather_rows(self, model: Model, parts: list[ImageCoalitions], n_rows: int) -> ResidentRows:
+        """Return the rows of a GPU's batch, each with its imputed image as its fill."""
+        rows = super().gather_rows(model, parts, n_rows)
+        images_BCHW = rows.images_SCHW.index_select(0, rows.slot_B)
+        imputed_BCHW = self._impute(model, images_BCHW.float(), ~rows.mark_visible_pixels())
+        return rows._replace(
+            fills_FCHW=imputed_BCHW.to(images_BCHW.dtype),
+            fill_B=torch.arange(n_rows, device=model.device),
+        )
 
-        The hidden pixels of all rows are interpolated together in float32, and then get noise.
-        """
-        height, width = model.input_hw
-        visible_masks = []
+    def _compose_on_cpu(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
+        hidden_masks = []
         images = []
         for (image_CHW, _, regions_P), coalitions_CN in parts:
-            visible_CP = to_device(coalitions_CN, model.device)[:, regions_P]
-            visible_masks.append(visible_CP.view(-1, height, width))
-            images.append(image_CHW.float().expand(len(visible_CP), -1, -1, -1))
-        hidden_BHW = ~torch.cat(visible_masks)
+            hidden_CP = (~coalitions_CN.numpy()).take(regions_P.numpy(), 1)
+            hidden_masks.append(hidden_CP.reshape(-1, *model.input_hw))
+            images.append(image_CHW.float().expand(len(hidden_CP), -1, -1, -1))
+        hidden_BHW = torch.from_numpy(np.concatenate(hidden_masks))
+        return convert_for_model(self._impute(model, torch.cat(images), hidden_BHW), model)
+
+    def _impute(self, model: Model, images_BCHW: Tensor, hidden_BHW: Tensor) -> Tensor:
+        """Interpolate the hidden pixels of float32 images, and add noise to these pixels."""
         noise_CP = model.colours.noise_CP
         span = float(noise_CP.abs().sum(1).min())  # The narrowest range of a channel's values.
         imputed_BCHW = fill_harmonically(
-            torch.cat(images), hidden_BHW, span, imitates_gpu=model.imitates_gpu
+            images_BCHW,
+            hidden_BHW,
+            span,
+            imitates_gpu=model.imitates_gpu,
+            fused_stencil=model.compiled_step and model.compiled_step.convolve,
         )
-        draw_PHW = _draw_noise(self.seed, torch.Size([noise_CP.shape[1], height, width]))
-        noise_CHW = mix_channels(self.noise * noise_CP, draw_PHW)
-        imputed_BCHW.addcmul_(hidden_BHW[:, None].float(), to_device(noise_CHW, model.device))
-        return convert_for_model(imputed_BCHW, model)
+        draw_PHW = _draw_noise(self.seed, torch.Size([noise_CP.shape[1], *model.input_hw]))
+        noise_CHW = to_device(mix_channels(self.noise * noise_CP, draw_PHW), model.device)
+        return imputed_BCHW.addcmul_(hidden_BHW[:, None].float(), noise_CHW)
 
 
 @lru_cache(maxsize=4)

@@ -13,6 +13,8 @@ All grids are padded, (B, C, h + 2, w + 2) with h and w rounded up to even numbe
 zero outside the hidden cells. Residuals and leaks are finite there, but have no meaning.
 """
 
+from collections.abc import Callable
+
 import torch
 from torch import Tensor
 from torch.nn.functional import pad
@@ -29,12 +31,22 @@ COARSENING_RESISTANCE = 1 / 24
 """If all four parts of a coarse cell are hidden, its centre is further from the visible pixels than
 theirs, which puts a resistance in series with its leak. The exact value is 1/16 beside a straight
 edge, and about 1/36 around a single pixel. With two hidden parts, it is nearer by as much."""
+MIN_FUSED_VALUES = 1_000_000
+"""For a smaller tensor, calling compiled code costs the host more than it saves the device."""
 VALUES_PER_THREAD = 500_000
 """A CPU solves this many values together, so that they stay in its cache."""
 
+type FusedStencil = Callable[[Tensor, int], Tensor]
+"""A compiled form of `convolve_padded`."""
+
 
 def fill_harmonically(
-    x_BCHW: Tensor, hidden_BHW: Tensor, span: float = 1.0, *, imitates_gpu: bool = False
+    x_BCHW: Tensor,
+    hidden_BHW: Tensor,
+    span: float = 1.0,
+    *,
+    imitates_gpu: bool = False,
+    fused_stencil: FusedStencil | None = None,
 ) -> Tensor:
     """Replace the hidden pixels of each image with a smooth interpolation of its visible pixels.
 
@@ -44,36 +56,57 @@ def fill_harmonically(
     The images must be float32. `span` is the range of their values, and the largest error of a
     pixel is typically 1/2000 of it. Only in thin strips does it exceed a grey level, 1/255. An
     image without any visible pixel becomes zero. `imitates_gpu` is that of `Model`.
+
+    The host waits for a GPU to tell which images need conjugate gradients. Running them for all
+    images would more than double the time.
     """
     n_together = len(x_BCHW)
-    if on_cpu := x_BCHW.is_cpu and not imitates_gpu:
+    if x_BCHW.is_cpu and not imitates_gpu:
         n_together = max(1, VALUES_PER_THREAD * torch.get_num_threads() // x_BCHW[0].numel())
     filled_BCHW = x_BCHW.new_empty(x_BCHW.shape)
     groups = (tensor.split(n_together) for tensor in (x_BCHW, hidden_BHW[:, None], filled_BCHW))
     for images, hidden, filled in zip(*groups, strict=True):
-        visible = (~hidden).float()
-        torch.mul(images, visible, out=filled)
-        # Without a visible pixel, the system would be singular.
-        unknown = visible.amax((2, 3), keepdim=True) - visible
-        grid = Grid(unknown, _convolve(visible), n_channels=images.shape[1])
-        grid.set_visible_values(filled)
-        grid.estimate()
-        _refine(grid, RELATIVE_TOLERANCE * span, stops_early=on_cpu)
-        filled += grid.x_cells
+        _solve(images, hidden, RELATIVE_TOLERANCE * span, fused_stencil, out=filled)
     return filled_BCHW
 
 
-def _refine(grid: Grid, tolerance: float, *, stops_early: bool) -> None:
+def _solve(
+    x_BCHW: Tensor,
+    hidden_B1HW: Tensor,
+    tolerance: float,
+    fused_stencil: FusedStencil | None,
+    out: Tensor | None = None,
+) -> Tensor:
+    """Return the images with their hidden pixels filled."""
+    visible = (~hidden_B1HW).float()
+    filled_BCHW = torch.mul(x_BCHW, visible, out=out)
+    # Without a visible pixel, the system would be singular.
+    unknown = visible.amax((2, 3), keepdim=True) - visible
+    leak = _unpad(Stencil(_pad(visible), fused_stencil).apply(), visible)
+    grid = Grid(unknown, leak, x_BCHW.shape[1], fused_stencil)
+    grid.set_visible_values(filled_BCHW)
+    grid.estimate()
+    # Around a few visible pixels, the first correction says too little about the error.
+    is_uneven = grid.n_hidden_parts.fmod(4).any((2, 3), keepdim=True)
+    is_active = is_uneven | (grid.measure_correction() > tolerance)
+    active_rows = is_active.flatten(1).any(1).nonzero()[:, 0]
+    is_majority = 2 * len(active_rows) > len(x_BCHW)
+    if is_majority:
+        _refine(grid, is_active, tolerance)
+    filled_BCHW += grid.x_cells
+    if len(active_rows) and not is_majority:  # Solving a few rows anew is cheaper.
+        filled_BCHW[active_rows] = _solve(
+            x_BCHW[active_rows], hidden_B1HW[active_rows], tolerance, fused_stencil
+        )
+    return filled_BCHW
+
+
+def _refine(grid: Grid, is_active: Tensor, tolerance: float) -> None:
     """Improve the estimate of the hidden pixels in place, by conjugate gradients.
 
-    A finished channel takes steps of zero, so its result does not depend on the other channels. A
-    GPU runs all iterations, because testing for the end would make the host wait for it.
+    `is_active` (B, C, 1, 1) marks the unfinished channels. A finished channel takes steps of zero,
+    so its result does not depend on the other channels.
     """
-    # Around a few visible pixels, the first correction says too little about the error.
-    is_uneven = (grid.n_hidden_parts % 4).any((2, 3), keepdim=True)
-    is_active = is_uneven | (grid.measure_correction() > tolerance)
-    if stops_early and not is_active.any():
-        return
     solution, residual, direction = grid.x.clone(), grid.b, grid.x
     residual += grid.compute_imbalance()
     previous = None
@@ -87,21 +120,36 @@ def _refine(grid: Grid, tolerance: float, *, stops_early: bool) -> None:
         length = torch.where(is_active, slope / curvature.clamp(min=1e-30), 0)
         solution.addcmul_(direction, length)
         is_active &= grid.measure_correction() > tolerance / 3
-        if stops_early and not is_active.any():
+        if not is_active.any():
             break
         residual.addcmul_(residual_change, length)
         previous = direction.clone(), slope.clamp(min=1e-30)
     grid.x.copy_(solution)
 
 
+def convolve_padded(values_V: Tensor, width: int) -> Tensor:
+    """Apply S to flattened padded grids. Once it is compiled, this reads each value only once."""
+    n_inner = len(values_V) - 2 * (width + 1)
+
+    def sum_line(start: int) -> Tensor:
+        left, middle, right = (values_V.narrow(0, start + shift, n_inner) for shift in range(3))
+        return left + 2 * middle + right
+
+    return pad(sum_line(0) + 2 * sum_line(width) + sum_line(2 * width), (width + 1, width + 1))
+
+
 class Stencil:
     """The convolution S of one padded tensor, whose values may change between calls.
 
-    Four sums of shifted views are faster on a CPU than `conv2d`, and neither TF32 nor autocast
-    rounds them. The views are made once, because making them costs more than a sum on a small grid.
+    Without a compiler, four sums of shifted views are fastest, and neither TF32 nor autocast rounds
+    them. The views are made once, because making them costs more than a sum on a small grid.
     """
 
-    def __init__(self, padded: Tensor):
+    def __init__(self, padded: Tensor, fused: FusedStencil | None):
+        self._padded = padded
+        self._fused = fused if padded.numel() >= MIN_FUSED_VALUES else None
+        if self._fused is not None:
+            return
         width = padded.shape[3]
         self._result = torch.empty_like(padded)
         source, result = padded.flatten(2), self._result.flatten(2)
@@ -116,6 +164,10 @@ class Stencil:
 
     def apply(self) -> Tensor:
         """Return the convolution of the current values. The next call overwrites it."""
+        if self._fused is not None:
+            # Compiled code would also specialise on the tensor that a view belongs to.
+            values_V = self._padded.flatten().detach()
+            return self._fused(values_V, self._padded.shape[3]).view_as(self._padded)
         for first, second, target in self._sums:
             torch.add(first, second, out=target)
         return self._result
@@ -132,12 +184,18 @@ class Grid:
         n_hidden_parts: The number of hidden cells within each coarse cell, from 0 to 4.
     """
 
-    def __init__(self, hidden_B1HW: Tensor, leak_B1HW: Tensor, n_channels: int):
+    def __init__(
+        self,
+        hidden_B1HW: Tensor,
+        leak_B1HW: Tensor,
+        n_channels: int,
+        fused_stencil: FusedStencil | None,
+    ):
         hidden, leak = _pad(hidden_B1HW), _pad(leak_B1HW)
         self.x, self.b = hidden.new_zeros(2, len(hidden), n_channels, *hidden.shape[2:])
         self.x_cells, self.b_cells = (_unpad(x, hidden_B1HW) for x in (self.x, self.b))
-        self._stencil = Stencil(self.x)
-        self._diagonal = Stencil(hidden).apply().add_(leak)
+        self._stencil = Stencil(self.x, fused_stencil)
+        self._diagonal = Stencil(hidden, fused_stencil).apply().add_(leak)
         self._inverse_diagonal = hidden / self._diagonal.clamp(min=1)
         self._x_pairs, self._hidden_pairs = _pair_rows(self.x), _pair_rows(hidden)
         # Coarsening a single row or column halves its stiffness, so the other terms are doubled.
@@ -146,10 +204,11 @@ class Grid:
         self.n_hidden_parts, coarse_leak = self._restrict(hidden), self._restrict(leak)
         resistance = COARSENING_RESISTANCE * (self.n_hidden_parts - 3)
         self._leak_share = (1 + resistance * coarse_leak).clamp_(min=0.5).reciprocal_()
-        is_small = self.n_hidden_parts[0].numel() <= MAX_DIRECT_CELLS
-        self._coarser = (DirectGrid if is_small else Grid)(
-            self.n_hidden_parts.sign(), coarse_leak * self._leak_share, n_channels
-        )
+        coarse_system = (self.n_hidden_parts.sign(), coarse_leak * self._leak_share, n_channels)
+        if self.n_hidden_parts[0].numel() <= MAX_DIRECT_CELLS:
+            self._coarser = DirectGrid(*coarse_system)
+        else:
+            self._coarser = Grid(*coarse_system, fused_stencil)
 
     def set_visible_values(self, values_BCHW: Tensor) -> None:
         """Set the linear system's right-hand side from images whose hidden pixels are zero."""
@@ -237,11 +296,6 @@ def _build_band(side: int, device: torch.device) -> Tensor:
     """Return the (side, side) matrix that convolves one image axis with [1, 2, 1]."""
     positions = torch.arange(side, dtype=torch.float32, device=device)
     return (2 - (positions[:, None] - positions).abs()).clamp(min=0)
-
-
-def _convolve(values: Tensor) -> Tensor:
-    """Apply S to values without padding."""
-    return _unpad(Stencil(_pad(values)).apply(), values)
 
 
 def _pad(values: Tensor) -> Tensor:

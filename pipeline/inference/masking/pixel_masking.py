@@ -12,7 +12,13 @@ from ...models import Model
 from ..engine import Request
 from ..engine.device import to_device
 from .batch_budget import count_image_tokens
-from .composition import ImageWithFill, compose_by_copying, compose_in_few_operations
+from .composition import (
+    ImageWithFill,
+    ResidentRows,
+    compose_by_copying,
+    gather_resident_rows,
+    select_pixels,
+)
 from .protocol import ImageCoalitions
 
 
@@ -42,12 +48,15 @@ class PixelMasking(ABC):
         return ImageWithFill(image_CHW, self.fill(model, image_CHW), regions_HW.flatten())
 
     def prepare(self, model: Model, begun: ImageWithFill) -> Generator[Request, Any, ImageWithFill]:
-        """Return the image, the fill and the regions on the model's device.
+        """Return the image and the fill in the model's dtype, and the regions.
 
-        The image and the fill get the model's dtype. The generator yields no request.
+        A plugin gets them on the model's device. For other maskings, the first batch copies them
+        straight into a slot of the device. The generator yields no request.
         """
         yield from ()
-        image_CHW, fill_CHW, regions_P = (to_device(tensor, model.device) for tensor in begun)
+        image_CHW, fill_CHW, regions_P = begun
+        if is_plugin(self):
+            image_CHW, fill_CHW, regions_P = (to_device(tensor, model.device) for tensor in begun)
         return ImageWithFill(image_CHW.to(model.dtype), fill_CHW.to(model.dtype), regions_P)
 
     def lengths(self, model: Model, prepared: ImageWithFill, coalitions_CN: Tensor) -> int:
@@ -69,8 +78,33 @@ class PixelMasking(ABC):
             The masked images (B, C, H, W), on the model's device and in its dtype.
         """
         if model.uses_gpu_batching:
-            return compose_in_few_operations(model, parts)
+            return select_pixels(model, self.gather_rows(model, parts, sum(map(len, parts))))
+        return self._compose_on_cpu(model, parts)
+
+    def gather_rows(self, model: Model, parts: list[ImageCoalitions], n_rows: int) -> ResidentRows:
+        """Describe the masked images of a batch to a GPU.
+
+        Args:
+            model: The model, for its device.
+            parts: The coalitions of each image in the batch.
+            n_rows: The number of rows, to which the batch is padded.
+
+        Returns:
+            The image, the fill and the coalition of each row.
+        """
+        return gather_resident_rows(model, parts, n_rows)
+
+    def _compose_on_cpu(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
         return compose_by_copying(model, parts)
+
+
+def has_standard_composition(masking: object) -> bool:
+    """Check whether `PixelMasking.gather_rows` describes all that a masking does to a batch."""
+    return (
+        isinstance(masking, PixelMasking)
+        and type(masking).compose is PixelMasking.compose
+        and type(masking).encode is PixelMasking.encode
+    )
 
 
 def list_colour_needs(component: Any) -> set[str]:

@@ -110,7 +110,8 @@ class TokenDrop:
 
         The coalitions may differ in their number of tokens only if `can_pack_rows` holds.
         """
-        transformer = _get_transformer(model)
+        body, transformer = model.masked_parts
+        assert transformer is not None
         images = [part.prepared for part in parts]
         visible = [sets_CN.numpy().take(image.host_player_L, 1) for image, sets_CN in parts]
         source_SD, index_T, lengths_B = locate_visible_tokens(images, visible)
@@ -118,7 +119,7 @@ class TokenDrop:
             packing = RowPacking(lengths_B, source_SD, pads=model.uses_gpu_batching)
             x_TD = packing.gather(source_SD, index_T)
             with model.autocast():
-                return compute_packed_features(model.body, x_TD, packing)
+                return compute_packed_features(body, x_TD, packing)
         index_BL = copy_array_to_device(index_T.reshape(len(lengths_B), lengths_B[0]), model.device)
         patch_indices_BL = None
         if transformer.network.has_rotary_positions:

@@ -8,7 +8,7 @@ A good order in which to read the modules:
    user's code.
 3. The package `reuse`: which stored rows count, and which images lack rows.
 4. `schedule`: which worker gets which images.
-5. `driver`: the event loop that carries out the schedule, after any `speed_advice`.
+5. `driver`: the event loop that carries out the schedule, after `speed_advice` and `gpu_trial`.
 6. The package `workers`: their placement, their pools, and the work inside one worker.
 
 Terms:

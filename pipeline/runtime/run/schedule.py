@@ -72,6 +72,7 @@ class ActorReport:
         window: The number of images that can be in flight until the next report, if it is known.
         gpu: A name of the worker's GPU that is unique in the cluster, or "" on a CPU.
         gpu_busy: In the last report, the busy share of that GPU by its own counter, if it has one.
+        step_problem: In the last report, why the worker had no compiled step although others had.
         output: The lines that the user's code has printed in another process.
         patches: In the last report, the patches by which that code has falsified the gradients.
     """
@@ -90,6 +91,7 @@ class ActorReport:
     window: int | None = None
     gpu: str = ""
     gpu_busy: float | None = None
+    step_problem: str = ""
     output: str = ""
     patches: Sequence[str] = ()
 

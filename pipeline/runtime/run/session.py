@@ -19,6 +19,7 @@ from ...data.stored_images import record_images
 from ...studies.base import registry
 from .driver_model import DriverModel
 from .errors import translate_write_errors
+from .gpu_trial import GpuTrials
 from .outcome import Outcome, merge_outcomes
 from .request import Request, build_request
 from .reuse.current_rows import CurrentRows
@@ -33,6 +34,7 @@ from .speed_advice import SpeedAdvisor
 from .status import Status
 from .stopping import StopSignal, listen_for_stop
 from .user_code.versions import UserCode
+from .workers.pace import StepPlan
 from .workers.worker_cache import WorkerCache
 
 if TYPE_CHECKING:
@@ -167,6 +169,7 @@ class RunSession(ExitStack):
         self.model = DriverModel()
         self._display = SessionDisplay(cells)
         self._advisor = SpeedAdvisor(cells, stop) if advises else None
+        self._gpu_trials = GpuTrials(cells, stop)
         self._locked_out = ""
         self._locked: LockedDirectory
         self._directory_stack = self.enter_context(ExitStack())
@@ -505,9 +508,12 @@ class RunSession(ExitStack):
         pool = self._wait_for_pool(settings)
         if self._advisor is not None:  # The first worker still has its GPU to itself.
             self._advisor.advise(settings, worklist, pool)
-        shares_gpus = pool.layout.uses_gpus and not options.is_in_process
-        if workload := describe_workload(worklist, on_gpu=shares_gpus):
+        pace = self._gpu_trials.measure(settings, worklist, pool)
+        if workload := describe_workload(worklist, pace):
             pool.fit_layout(workload)
+        pool.layout = replace(pool.layout, step_plan=pace.plan if pace else StepPlan())
+        if pool.layout.divides_gpus and pace:  # They load their models during a preview.
+            pool.provide_idle_actors(pool.layout.groups[0].actors)
         self._display.open_progress(options.out, run.study.name, pool.layout.describe())
         if run.early_stopping is not None:
             run.early_stopping.start()

@@ -1,7 +1,5 @@
 """Say at the start of a long run which settings would shorten it. No setting is changed."""
 
-import time
-from concurrent.futures import Future, wait
 from typing import TYPE_CHECKING
 
 from ...core.components.options import Settings, read_options
@@ -12,6 +10,7 @@ from .errors import ClusterLostError, RunStoppedError
 from .reuse.worklist import Worklist
 from .settings import ModelOptions
 from .stopping import StopSignal
+from .workers.first_worker import ask_first_worker
 from .workers.pool import WorkerPool, describe_worker_error
 from .workers.worker_cache import build_model_key
 
@@ -25,7 +24,6 @@ TRIAL_FORWARDS = 100_000
 MIN_ADVISED_SPEEDUP = 1.2
 MAX_WAIT_S = 120.0
 """The longest wait for the worker, and then for its answer."""
-POLL_INTERVAL_S = 0.25
 
 
 class SpeedAdvisor:
@@ -66,7 +64,9 @@ class SpeedAdvisor:
         self._tried_models.add(model_key)
         try:
             with announce_if_slow("Waiting for a worker, which times mixed precision ..."):
-                trial = request_trial(pool, study, dict(settings), self._stop)
+                trial = ask_first_worker(
+                    pool, self._stop, MAX_WAIT_S, "try_mixed_precision", study, dict(settings)
+                )
         except ClusterLostError, RunStoppedError:
             raise
         except Exception as error:
@@ -92,38 +92,3 @@ def describe_trial(trial: PrecisionTrial) -> str:
         f"{gain}. {evidence} It can change the orders of searches, and does not reuse rows in "
         "fp32. This run keeps fp32."
     )
-
-
-def request_trial(
-    pool: WorkerPool, study: str, settings: Settings, stop: StopSignal
-) -> PrecisionTrial | None:
-    """Have the first worker of a pool make the trial, before any worker gets images.
-
-    Raises:
-        TimeoutError: If no worker has answered in time. A worker's own error is raised too.
-    """
-    (handle,) = pool.provide_idle_actors(1)
-    if pool.layout.is_in_process:
-        return handle.try_mixed_precision(study, settings)
-
-    with pool.watch_cluster() as check_cluster:
-
-        def wait_for(call: Future) -> Future:
-            deadline = time.monotonic() + MAX_WAIT_S
-            while not wait([call], POLL_INTERVAL_S).done:
-                check_cluster()
-                stop.raise_before_work()
-                if time.monotonic() > deadline:
-                    raise TimeoutError(f"No worker has answered within {MAX_WAIT_S:g} s.")
-            return call
-
-        # A trial that waited in the queue of a late worker would run beside its first rows.
-        if wait_for(pool.call_worker(handle, "take_output")).exception():
-            return None  # The driver deals with a worker that cannot start.
-        try:
-            return wait_for(
-                pool.call_worker(handle, "try_mixed_precision", study, settings)
-            ).result()
-        except Exception:
-            pool.kill_idle_actor(handle)
-            raise

@@ -7,7 +7,7 @@ import torch
 from pixel_quorum.audits.evidence.search import PairedFillQuery, Reading, Rule, SetSearch
 from pixel_quorum.inference.fast_copies.copies import ReducedPrecisionQuery
 from pixel_quorum.inference.game import Outputs, drive_coroutine
-from pixel_quorum.inference.game.program import PREDICTED_CLASS, compute_readout
+from pixel_quorum.inference.game.readout import PREDICTED_CLASS, compute_readout
 
 N = 49
 RULE = Rule(target=0, min_probability=0.9)

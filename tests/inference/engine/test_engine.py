@@ -13,8 +13,8 @@ from pixel_quorum.inference.game.program import (
     CoalitionProgram,
     CoalitionRows,
     ReadoutSpec,
-    compute_readout,
 )
+from pixel_quorum.inference.game.readout import compute_readout
 from pixel_quorum.inference.masking.blur import Blur
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.inference.players.patch_grid import PatchGrid

@@ -26,9 +26,10 @@ from ....core.components.limits import at_least, setting
 from ....core.system.devices import copy_array_to_device
 from ....errors import UsageError
 from ....inference.engine import ForwardCounter, ObjectRows, Request
-from ....inference.engine.device import to_host
+from ....inference.engine.device import to_device, to_host
 from ....inference.game import Coalitions, GameContext, Outputs, Query
-from ....inference.game.program import CoalitionRows, compute_readout
+from ....inference.game.program import CoalitionRows
+from ....inference.game.readout import compute_readout
 from ....inference.masking.token_drop import TokenDrop, can_pack_rows, locate_visible_tokens
 from ....models import Model
 from ....models.tokens.packing import RowGroup, RowPacking, compute_packed_features
@@ -187,7 +188,8 @@ class _AttentionRecord(NamedTuple):
 def estimate_removals(model: Model, rows: list[RemovalRow]) -> RemovalValues:
     """Estimate the target's log-odds (B, C) after each removal, for a batch of images."""
     vit = require_timm_vit(model)
-    targets_B1 = torch.tensor([row.coalition_rows.readout.classes[:1] for row in rows])
+    targets = [row.coalition_rows.readout.classes[:1] for row in rows]
+    targets_B1 = to_device(torch.tensor(targets), model.device)
     records: list[_AttentionRecord] = []
     with torch.inference_mode(False), torch.enable_grad():
         source_SD, index_T, lengths_B = locate_visible_tokens(

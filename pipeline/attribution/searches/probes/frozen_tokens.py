@@ -273,7 +273,7 @@ def _run_frozen_pass(
 
     In the first `n_frozen` blocks, the coalitions of an image share the tokens of their common set.
     """
-    vit = require_timm_vit(model)
+    vit: Any = model.masked_parts.body
     n_prefix = vit.num_prefix_tokens
     layout = _lay_out_tokens([toggles for _, toggles in images], n_prefix)
     upload = partial(copy_array_to_device, device=model.device)

@@ -61,6 +61,8 @@ def describe_gpu_usage(reports: Sequence[ActorReport], fitting_workers_per_gpu: 
         text = f"The workers waited for the {gpus} for {waiting:.0%} of their time, {calls}."
     if any(report.counters.shrunk_batches for report in reports):
         text += " GPU memory was short, so the batches were made smaller."
+    if problems := [report.step_problem for report in reports if report.step_problem]:
+        text += f" {len(problems)} of {len(reports)} workers had no compiled step. {problems[0]}"
     return text
 
 

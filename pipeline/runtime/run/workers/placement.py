@@ -3,14 +3,15 @@
 import logging
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ....core.system.allocation import read_memory_limit
 from ....errors import UsageError
 from ..settings import DEFAULT_THREADS, ClusterSettings
 from .embedded_ray import PREPARED_RESOURCE
-from .workload import ASSUMED_GPU_BYTES, MIN_WORKER_BYTES, Resources, Workload
+from .pace import StepPlan
+from .workload import MIN_WORKER_BYTES, Resources, Workload
 
 logger = logging.getLogger(__name__)
 
@@ -49,6 +50,7 @@ class ActorLayout:
         free_gpu_bytes: The free memory of the fullest GPU before the first actor started, if the
             GPUs are on this machine.
         fitting_workers_per_gpu: The actors for which each GPU is known to have cores and memory.
+        step_plan: The batch size of the GPU actors, and whether they compile their step.
     """
 
     groups: tuple[ActorGroup, ...]
@@ -59,11 +61,18 @@ class ActorLayout:
     free_gpu_bytes: int | None = None
     fitting_workers_per_gpu: int = 1
     is_in_process: bool = False
+    step_plan: StepPlan = field(default_factory=StepPlan)
 
     @property
     def uses_gpus(self) -> bool:
         """Whether any actor has a GPU."""
         return "num_gpus" in self.groups[0].resources
+
+    @property
+    def n_gpus(self) -> int:
+        """The number of GPUs that the actors use."""
+        group = self.groups[0]
+        return math.ceil(round(group.actors * group.resources.get("num_gpus", 0), 2))
 
     @property
     def workers_per_gpu(self) -> int:
@@ -88,10 +97,10 @@ class ActorLayout:
         parts = []
         for group in self.groups:
             workers = "1 worker" if group.actors == 1 else f"up to {group.actors} workers"
-            if gpus_per_actor := group.resources.get("num_gpus"):
-                n_gpus = math.ceil(round(group.actors * gpus_per_actor, 2))
+            if group.resources.get("num_gpus"):
                 name = f" ({self.gpu_name})" if self.gpu_name else ""
-                parts.append(f"{n_gpus} GPU{'s' * (n_gpus > 1)}{name} with {workers}")
+                gpus = "1 GPU" if self.n_gpus == 1 else f"{self.n_gpus} GPUs"
+                parts.append(f"{gpus}{name} with {workers}")
             else:
                 parts.append(f"the CPU with {workers} of {threads}")
         return f"Computing on {', and on '.join(parts)}. {self.gpu_problem}".rstrip()
@@ -122,7 +131,7 @@ def plan_actor_layout(
         workload: The size of the run. It chooses `threads` and `gpus_per_actor` where they are
             null, unless the settings give a number of actors.
         free_gpu_bytes: The free memory of a GPU without our own actors. By default, it is measured
-            for an embedded Ray, and assumed for a cluster.
+            for an embedded Ray.
 
     Raises:
         UsageError: If an embedded Ray lacks the resources for even one actor.
@@ -153,7 +162,7 @@ def plan_actor_layout(
         layout = _plan_without_gpus(cluster, total, nodes, workload)
         return replace(layout, gpu_problem="An ONNX file runs only on CPUs, so no GPU is reserved.")
     if cluster["address"] is not None or PREPARED_RESOURCE not in total:  # It is not embedded.
-        return _plan_with_gpus(cluster, total, nodes, workload, free_gpu_bytes or ASSUMED_GPU_BYTES)
+        return _plan_with_gpus(cluster, total, nodes, workload)
     # Ray counts GPUs without asking PyTorch, which is imported only now because that is slow.
     from ....core.system.devices import (
         choose_device,
@@ -168,7 +177,7 @@ def plan_actor_layout(
         return replace(layout, gpu_problem=describe_missing_gpu())
     if free_gpu_bytes is None:
         free_gpu_bytes = measure_free_cuda_memory()
-    layout = _plan_with_gpus(cluster, total, nodes, workload, free_gpu_bytes)
+    layout = _plan_with_gpus(cluster, total, nodes, workload)
     return replace(layout, gpu_name=describe_device(device), free_gpu_bytes=free_gpu_bytes)
 
 
@@ -213,7 +222,6 @@ def _plan_with_gpus(
     total: Resources,
     nodes: Sequence[Resources],
     workload: Workload | None,
-    gpu_bytes: int,
 ) -> ActorLayout:
     """Plan the GPU actors, and the `cluster.cpu_actors` that work beside them.
 
@@ -222,7 +230,7 @@ def _plan_with_gpus(
     """
     n_sharing = 1
     if workload and cluster["gpus_per_actor"] is None:
-        n_sharing = workload.count_workers_per_gpu(nodes, gpu_bytes)
+        n_sharing = workload.count_workers_per_gpu(nodes)
     elif cluster["actors"] and cluster["gpus_per_actor"] is None and cluster["address"] is None:
         n_sharing = math.ceil(cluster["actors"] / total["GPU"])  # A cluster may grow instead.
     gpus_per_actor = cluster["gpus_per_actor"] or _round_down(1 / n_sharing)
@@ -243,7 +251,7 @@ def _plan_with_gpus(
         groups=tuple(groups),
         threads=threads,
         divides_gpus=gpus_per_actor < 1,
-        fitting_workers_per_gpu=workload.count_fitting_workers(nodes, gpu_bytes) if workload else 1,
+        fitting_workers_per_gpu=workload.count_fitting_workers(nodes) if workload else 1,
     )
 
 

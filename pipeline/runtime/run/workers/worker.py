@@ -26,6 +26,7 @@ from ....errors import UsageError
 from ..child_signals import give_sigterm_to_children
 from ..schedule import ActorReport, Image, Lease
 from ..settings import RunOptions
+from .pace import Pace
 from .placement import ActorLayout
 from .worker_output import capture_output
 
@@ -38,7 +39,7 @@ class Worker:
     """Loads a model once, and then computes images with it for one run after another.
 
     For each run the driver calls `begin`, then `exchange` repeatedly, and finally `close`. Before
-    that, it may call `examine` and `try_mixed_precision` on one worker.
+    that, it may call `examine`, `try_mixed_precision` and `measure_pace` on one worker.
 
     The constructor changes the working directory, the environment, the output streams and the
     settings of PyTorch for its whole process.
@@ -51,6 +52,7 @@ class Worker:
         working_directory: str,
         variables: Mapping[str, str] | None = None,
     ):
+        started_at = time.monotonic()
         os.environ.update(variables or {})
         self._output = capture_output()
         has_gpu = bool(ray.get_gpu_ids())
@@ -75,6 +77,7 @@ class Worker:
         self._lifetime.enter_context(skip_breakpoints())
         give_sigterm_to_children()  # The user's code may build the network.
         self.core = WorkerCore(load_configured_model(settings, device), settings, _exit_process)
+        self._start_s = time.monotonic() - started_at
 
     async def examine(
         self, study: str, settings: Settings, question: Callable[[Examiner], Any]
@@ -89,6 +92,13 @@ class Worker:
         """Time some images of the next run in fp32 and in mixed precision."""
         admit_stored_functions(settings, Storage(read_options(RunOptions, settings).out))
         return await asyncio.to_thread(self.core.try_mixed_precision, study, settings)
+
+    async def measure_pace(self, study: str, settings: Settings, n_forwards: float) -> Pace | None:
+        """Time the GPU and the host on some images of the next run."""
+        admit_stored_functions(settings, Storage(read_options(RunOptions, settings).out))
+        return await asyncio.to_thread(
+            self.core.measure_pace, study, settings, n_forwards, self._start_s
+        )
 
     async def take_output(self) -> str:
         """Return the lines that the user's code has printed since the previous call."""

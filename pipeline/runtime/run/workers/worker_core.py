@@ -23,7 +23,9 @@ from ..user_code.examiner import Examiner
 from ..user_code.trial_calls import TrialCalls
 from .gpu_usage import BusyMeter
 from .image_pipeline import EngineThread, ImagePipeline
+from .pace import Pace
 from .placement import ActorLayout
+from .step_tuning import StepTuner
 
 TENSOR_MEMORY_FRACTION = 0.75
 """The part of a worker's share of a GPU that its tensors may take. CUDA itself needs the rest."""
@@ -67,6 +69,7 @@ class WorkerCore:
         self.trial_warnings: list[str] = []
         self._examiner: Examiner | None = None
         self._engine_thread = EngineThread(on_fatal_error) if on_fatal_error else None
+        self._tuner = StepTuner()
         self._has_memory_limit = False
         self._checked_trials: set[str] = set()
 
@@ -79,6 +82,16 @@ class WorkerCore:
     def try_mixed_precision(self, study: str, settings: Settings) -> PrecisionTrial | None:
         """Time some images of the next run in fp32 and in mixed precision, if that can gain."""
         return self.examine(study, settings, lambda examiner: try_mixed_precision(examiner.work))
+
+    def measure_pace(
+        self, study: str, settings: Settings, n_forwards: float, start_s: float = 0.0
+    ) -> Pace | None:
+        """Time the GPU and the host, for a run in which this GPU has about so many passes."""
+        return self.examine(
+            study,
+            settings,
+            lambda examiner: self._tuner.measure_pace(examiner.work, n_forwards, start_s),
+        )
 
     def begin(
         self,
@@ -106,6 +119,10 @@ class WorkerCore:
         if share.of_gpu < 1 and self.model.device.type == "cuda":
             self._limit_gpu_memory(share.of_gpu, layout.free_gpu_bytes)
         writer = Writer(run, writer_name, build_provenance(settings, work, check_precision(work)))
+        if self.model.uses_gpu_batching:
+            self.engine.model = self._tuner.apply(work, layout.step_plan)
+            self.engine.enlarge_batches(layout.step_plan.tokens_per_batch or 0)
+        self._step_problem = self._tuner.problem if layout.step_plan.compiles else ""
         images_in_engine = options.engine.images_in_flight
         max_images = None
         if not images_in_engine:
@@ -140,7 +157,7 @@ class WorkerCore:
             self.engine.forget_programs_with_networks()
             self._lift_memory_limits()
             release_cached_memory(self.model.device)
-        return replace(report, gpu_busy=gpu_busy)
+        return replace(report, gpu_busy=gpu_busy, step_problem=self._step_problem)
 
     def _open_examiner(self, study: str, settings: Settings) -> Examiner:
         """Let a run use the work of its trials, in which the user's code is already loaded."""
