@@ -5,11 +5,13 @@
 ARG BASE=ubuntu:26.04
 FROM ${BASE} AS system
 
+# A long run on a GPU compiles its network, which needs g++ and Python's headers.
 # KubeRay's health checks need wget, and sources such as `pipe:curl ...` need curl.
 # KubeRay starts Ray in a login shell, for which Debian resets the PATH.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends \
-    python3.14 python3.14-venv python3.14-dev ca-certificates curl wget libgl1 libglib2.0-0t64 tini \
+    python3.14 python3.14-venv python3.14-dev g++ ca-certificates curl wget libgl1 \
+    libglib2.0-0t64 tini \
  && rm -rf /var/lib/apt/lists/* \
  && useradd --create-home --uid 10001 quorum \
  && chmod 755 /home/quorum \

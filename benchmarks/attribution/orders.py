@@ -39,7 +39,7 @@ from pixel_quorum.inference.game import (
     Outputs,
     create_sample_rng,
 )
-from pixel_quorum.inference.game.cache import cache_coalitions
+from pixel_quorum.inference.game.cache import CoalitionCache
 from pixel_quorum.inference.game.queries import VariantGameQuery
 from pixel_quorum.inference.game.session import EngineCoroutine, ImageSession
 from pixel_quorum.inference.masking import Masking
@@ -249,7 +249,7 @@ class Bench:
         session = ImageSession(self.model, view, self.players(view), image.key)
         yield from session.evaluate_full_image(self.masking, image.target)
         game = yield from session.open_game(self.masking)
-        cached = cache_coalitions(measure_all(game), game.n_players, game.ends)
+        cached = CoalitionCache.from_ends(game.n_players, game.ends).serve(measure_all(game))
         yield from session.play(cached, self.masking)
 
 

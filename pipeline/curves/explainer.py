@@ -202,10 +202,8 @@ class Explainer:
             ranked = self.prior.rank_by_heatmap(heat_HW, session.regions_HW, prior_forwards)
             explanation = use_for_all_objectives(ranked, method.objectives)
         else:
-            explaining = method.explain(game)
-            if MethodTraits(method).has_interactions:
-                explaining = singles.observe(explaining)
-            explanation, cost = yield from session.play(explaining, self.masking)
+            observe = singles.observe if MethodTraits(method).has_interactions else None
+            explanation, cost = yield from session.play(method.explain(game), self.masking, observe)
         orders = {}
         for objective, attribution in explanation.items():
             own_forwards = 0 if is_prior else attribution.evaluations

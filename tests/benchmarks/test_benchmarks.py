@@ -9,9 +9,8 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 import torch
-from PIL import Image
 
-from benchmarks.gpu import operations, recording, replay
+from benchmarks.gpu import peers
 from benchmarks.support import turns
 from pixel_quorum.runtime.run.settings import WORKER_ENVIRONMENT
 
@@ -61,28 +60,17 @@ def test_ratio_cancels_a_slowdown_of_both_sides():
     assert low < value < high and value == pytest.approx(1)
 
 
-@pytest.mark.thorough
-def test_a_replay_makes_the_calls_of_a_real_run(tmp_path, monkeypatch):
-    monkeypatch.setattr(replay, "gc", Mock())
-    (images := tmp_path / "images").mkdir()
-    for index, pixels in enumerate(np.random.default_rng(0).integers(256, size=(2, 80, 80, 3))):
-        Image.fromarray(pixels.astype(np.uint8)).save(images / f"{index}.png")
-    overrides = [f"dataset={images}", "model=test_vit", "model.weights=random", "players.grid=5"]
-    overrides += ["model.kwargs.depth=2", "masking=token_drop", "metrics=[regions]"]
-    overrides.append("methods=[moxi_fast,gradcam,random_0]")
-    recording.record_images(overrides, tmp_path)
-    real, replayed = (
-        replay.replay_images(overrides, tmp_path, 2, stride, 2**30) for stride in (1, 3)
-    )
-    assert real["equal"] == replayed["equal"] == 1 and real["difference"] < 1e-4
-    assert replayed["calls"] == real["calls"] == real["waits"]
-    for name in ("flops", "operations"):
-        assert replayed[name] == pytest.approx(real[name], rel=0.15)
-    monkeypatch.setattr(operations, "MIN_SKIPPED_NUMBERS", 10_000)
-    skipped = replay.replay_images(overrides, tmp_path, 2, 3, 2**30, computes=False)
-    for name in ("flops", "calls", "equal"):
-        assert skipped[name] == replayed[name]
-    # A skipped operation may choose another layout, which a later `reshape` then has to copy.
-    assert skipped["operations"] == pytest.approx(replayed["operations"], rel=0.02)
-    with pytest.raises(RuntimeError, match="left its recording"):
-        replay.replay_images([*overrides, "methods.moxi_fast.quality=draft"], tmp_path, 2, 3, 2**30)
+def test_the_plain_loop_of_the_gpu_benchmark_hides_one_more_patch_in_each_step():
+    torch.manual_seed(0)
+    network = torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(3 * 49, 5))
+    x_BCHW, target_B = torch.randn(2, 3, 7, 7), torch.tensor([4, 1])
+    rank_B1HW = torch.stack([torch.randperm(49) for _ in x_BCHW]).view(2, 1, 7, 7)
+    curves_BS = peers.score_in_loop(network, x_BCHW, target_B, rank_B1HW)
+    for image_CHW, target, rank_1HW, curve_S in zip(
+        x_BCHW, target_B, rank_B1HW, curves_BS, strict=True
+    ):
+        for step, probability in enumerate(curve_S):
+            image_CHW = image_CHW.masked_fill(rank_1HW == step, 0)
+            assert probability == pytest.approx(
+                network(image_CHW[None]).softmax(1)[0, target].item()
+            )

@@ -27,6 +27,7 @@ FAKE_DEVICE = torch.device("card", 0)
 HOST_READS = (
     Tensor.cpu,
     Tensor.item,
+    Tensor.nonzero,
     Tensor.tolist,
     Tensor.numpy,
     Tensor.__bool__,

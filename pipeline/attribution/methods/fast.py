@@ -272,7 +272,7 @@ class Fast(Component):
         """Return an insertion order and a deletion order, each from its own search."""
         explanation: Explanation = {}
         for objective in self.objectives:
-            explanation[objective] = yield from self.explain_objective(game, objective)
+            explanation |= yield from self.build_method(objective, game).explain(game)
         return explanation
 
     def explain_objective(

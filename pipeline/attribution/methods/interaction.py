@@ -53,20 +53,6 @@ class SinglePlayerValues:
             for objective in OBJECTIVES
         }
 
-    def observe[Result](
-        self, coroutine: Generator[Query, Any, Result]
-    ) -> Generator[Query, Any, Result]:
-        """Run a coroutine unchanged, and keep the values of single players that it requests."""
-        answer = None
-        while True:
-            try:
-                query = coroutine.send(answer)
-            except StopIteration as stop:
-                return stop.value
-            answer = yield query
-            if isinstance(query, Coalitions):
-                self._store(query.coalitions_CN.numpy(), answer)
-
     def complete(self, objective: Objective) -> Generator[Query, Any, Tensor]:
         """Evaluate the players that have not been observed, and return all values (N,)."""
         values_N = self._values_N[objective]
@@ -77,8 +63,9 @@ class SinglePlayerValues:
             values_N[is_missing_N] = outputs.value_C.float()
         return values_N
 
-    def _store(self, coalitions_CN: np.ndarray, outputs: Outputs) -> None:
+    def observe(self, query: Coalitions, outputs: Outputs) -> None:
         """Keep the values of those coalitions that show or hide exactly one player."""
+        coalitions_CN = query.coalitions_CN.numpy()
         if len(coalitions_CN) == 1 and 1 < np.count_nonzero(coalitions_CN) < self._n_players - 1:
             return  # This is the usual request of a cheap search.
         sizes = coalitions_CN.sum(1).tolist()

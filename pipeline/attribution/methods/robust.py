@@ -17,7 +17,6 @@ from ...inference.game import (
     Outputs,
     Query,
     VariantGameQuery,
-    count_coalitions,
 )
 from ...inference.game.cache import CoalitionCache
 from ...inference.masking import Masking
@@ -122,16 +121,15 @@ class Robust(Component, place="moxi_robust"):
 
     def _search_orders(self, game: Game, objectives: Sequence[Objective]) -> MethodCoroutine:
         cache = CoalitionCache.from_ends(game.n_players, game.ends)
-        estimation = cache.serve(self._estimate_importance(game))
-        importance_N, n_shared = yield from count_coalitions(estimation)
+        importance_N = yield from cache.serve(self._estimate_importance(game))
 
         explanation: Explanation = {}
+        n_counted = 0
         for objective in objectives:
-            search = cache.serve(self._pick_players(game, objective, importance_N))
-            attribution, n_forwards = yield from count_coalitions(search)
+            attribution = yield from cache.serve(self._pick_players(game, objective, importance_N))
             # The costs of the two rows add up, so only the first row counts the shared passes.
-            evaluations = n_forwards + (0 if explanation else n_shared)
-            explanation[objective] = replace(attribution, evaluations=evaluations)
+            explanation[objective] = replace(attribution, evaluations=cache.n_evaluated - n_counted)
+            n_counted = cache.n_evaluated
         return explanation
 
     def _count_splits(self, n_players: int) -> tuple[int, int]:

@@ -1,8 +1,8 @@
 """Combine a score and a search into an attribution method, such as MoXI or SMDL."""
 
-from collections.abc import Generator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, ClassVar, Literal
+from typing import ClassVar, Literal
 
 import numpy as np
 import torch
@@ -10,8 +10,8 @@ from torch import Tensor
 
 from ...core.components.limits import Component, at_least, setting, up_to
 from ...errors import UsageError
-from ...inference.game import Game, Objective, Outputs, Query, count_coalitions
-from ...inference.game.cache import cache_coalitions
+from ...inference.game import Game, Objective, Outputs
+from ...inference.game.cache import CoalitionCache
 from ...inference.game.outputs import THRESHOLD_RULE
 from ...inference.players import compute_assigned_values, compute_two_sided_values
 from ...models import Model
@@ -92,9 +92,12 @@ class Subset(Component):
         """
         # A one-sided search evaluates its last step although the game already holds that output.
         # Greedy search then costs n(n+1)/2 forward passes, which is how the papers count.
-        known_ends = game.ends if len(self.objectives) > 1 else None
-        cached_search = cache_coalitions(self._run_search(game), game.n_players, known_ends)
-        result, n_forwards = yield from count_coalitions(cached_search)
+        is_two_sided = len(self.objectives) > 1
+        cache = CoalitionCache()
+        if is_two_sided:
+            cache = CoalitionCache.from_ends(game.n_players, game.ends)
+        set_function = yield from cache.serve(self.score.open(game))
+        result = yield from cache.serve(self.search(set_function, game, self._stop))
         scores_N = _compute_player_scores(result, game)
         explanation: Explanation = {}
         for objective in self.objectives:
@@ -102,18 +105,13 @@ class Subset(Component):
             singles = _get_outputs(result.singles, objective)
             explanation[objective] = Attribution(
                 order=result.order,
-                evaluations=n_forwards,
+                evaluations=cache.n_evaluated,
                 scores_N=scores_N,
                 path=path if result.order else game.ends[:0],
                 singles_N=singles.value_C if singles and result.order else None,
                 details=result.details,
             )
         return explanation
-
-    def _run_search(self, game: Game) -> Generator[Query, Any, SearchResult]:
-        """Build the score's set function for this game, and run the search on it."""
-        set_function = yield from self.score.open(game)
-        return (yield from self.search(set_function, game, self._stop))
 
     @property
     def _stop(self) -> Stop:

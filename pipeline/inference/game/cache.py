@@ -18,18 +18,6 @@ from .outputs import Outputs
 from .queries import Coalitions, Query, drop_unrequested_outputs
 
 
-def cache_coalitions[Result](
-    coroutine: Generator[Query, Any, Result], n_players: int, ends: Outputs | None = None
-) -> Generator[Query, Any, Result]:
-    """Run a coroutine, and answer the coalitions that it repeats from a cache.
-
-    The cache holds all outputs, including features, until the coroutine returns. It starts with
-    `ends`, the outputs for the empty and the full coalition, if they are given.
-    """
-    cache = CoalitionCache() if ends is None else CoalitionCache.from_ends(n_players, ends)
-    return cache.serve(coroutine)
-
-
 class _CacheEntry(NamedTuple):
     """The location of one coalition's outputs: a row of an earlier answer."""
 
@@ -48,9 +36,13 @@ class CoalitionCache:
 
     Answers are stored whole, and their rows are numbered consecutively across answers. A search
     rarely repeats a coalition, so single rows are looked up only when it does.
+
+    Attributes:
+        n_evaluated: The coalitions of all queries that `serve` has passed on.
     """
 
     def __init__(self):
+        self.n_evaluated = 0
         self._row_numbers: dict[bytes, int] = {}
         self._answers: list[Outputs] = []
         self._first_row_numbers = [0]
@@ -83,27 +75,33 @@ class CoalitionCache:
                 query = coroutine.send(answer)
             except StopIteration as stop:
                 return stop.value
-            if isinstance(query, Coalitions):
-                answer = yield from self.answer(query)
-            else:
+            if not isinstance(query, Coalitions):
+                self.n_evaluated += query.sets
                 answer = yield query
+                continue
+            keys = _build_cache_keys(query.coalitions_CN)
+            if self._row_numbers.keys().isdisjoint(keys) and len(set(keys)) == len(keys):
+                self.n_evaluated += len(keys)
+                outputs = yield query
+                self.store(keys, outputs)
+                answer = drop_unrequested_outputs(outputs, query)
+            else:
+                answer = yield from self._answer_repeats(query, keys)
 
-    def answer(self, query: Coalitions) -> Generator[Query, Any, Outputs]:
+    def _answer_repeats(
+        self, query: Coalitions, keys: list[bytes]
+    ) -> Generator[Query, Any, Outputs]:
         """Return the outputs for a query, after yielding a query for its uncached coalitions.
 
         No query is yielded if all coalitions are cached. A cached coalition is evaluated again if
         it lacks the entropy or the features that the query requests.
         """
-        keys = _build_cache_keys(query.coalitions_CN)
-        if self._row_numbers.keys().isdisjoint(keys) and len(set(keys)) == len(keys):
-            outputs: Outputs = yield query
-            self.store(keys, outputs)
-            return drop_unrequested_outputs(outputs, query)
         missing_rows: dict[bytes, int] = {}
         for row, key in enumerate(keys):
             if key not in self._row_numbers or not self._find_entry(key).can_answer(query):
                 missing_rows.setdefault(key, row)
         if missing_rows:
+            self.n_evaluated += len(missing_rows)
             missing_CN = torch.from_numpy(query.coalitions_CN.numpy()[list(missing_rows.values())])
             outputs = yield Coalitions(missing_CN, query.entropy, query.features)
             self.store(list(missing_rows), outputs)

@@ -181,11 +181,15 @@ class ImageSession:
         return game
 
     def play[Result](
-        self, coroutine: Generator[Query, Any, Result], masking: Masking
+        self,
+        coroutine: Generator[Query, Any, Result],
+        masking: Masking,
+        observe: Callable[[Coalitions, Outputs], None] | None = None,
     ) -> EngineCoroutine[tuple[Result, CoroutineCost]]:
         """Run a coroutine through the engine, and return its result and the cost of its queries.
 
-        The image must be prepared for the masking.
+        The image must be prepared for the masking. `observe` is shown each query for coalitions
+        under this masking, with its answer.
         """
         context = self.get_context(masking)
         answer = None
@@ -201,6 +205,8 @@ class ImageSession:
             else:
                 cost = yield query.at(context)
                 answer = cost.answer
+                if observe is not None and isinstance(query, Coalitions):
+                    observe(query, answer)
             seconds += cost.seconds
             tokens += cost.tokens
 

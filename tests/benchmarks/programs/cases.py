@@ -54,15 +54,12 @@ ORDERS = "--data $tars --model $small_model_file --images 2"
 SMALL_MODEL = "model=mobilenetv3_small_100 model.preprocessing.input_size=[3,64,64]"
 PETS = " ".join(pets.SETTINGS[1:]) + " model.weights=$stamped_pets/weights.pth"
 THIN_VIT = {"timm.create_model": force(pretrained=False, depth=1, embed_dim=24, num_classes=10)}
-GPU_MODELS = {
-    "benchmarks.gpu.recording.MODELS": {
-        "vit_base": "model=test_vit model.weights=random model.kwargs.img_size={pixels}",
-        "resnet18": "model=test_resnet model.weights=random",
-    },
-    "benchmarks.gpu.replay.gc.freeze": lambda: None,
-    "benchmarks.gpu.replay.gc.unfreeze": lambda: None,
+SMALL_GPU_BENCHMARK = {
+    "benchmarks.gpu.bare_pass.BATCH_SIZE": 2,
+    "benchmarks.gpu.peers.DECODING_PROCESSES": 0,
+    "benchmarks.gpu.peers.WARM_UP_BATCHES": 1,
+    "benchmarks.gpu.peers.PEERS": Changed(lambda x: {name: (x[name][0], 1) for name in x}),
 }
-GPU = "--pixels 64 --recorded 1 --images 2 --stride 5"
 SMALL_INPUT = {"timm.create_model": bind(pretrained_cfg_overlay={"input_size": (3, 32, 32)})}
 BIRDS = {
     **SMALL_INPUT,
@@ -127,12 +124,6 @@ FAST_CASES = [
         variant="known",
     ),
     Case("nights --nights 1", "| 5 points | 500 | 10 | #% | #%"),
-    Case(f"gpu $tars resnet18 players.grid=4 {GPU}", "| estimate: images/s | # |", GPU_MODELS),
-    Case(
-        "gpu.plain_pass",
-        "| vit_tiny_patch16_224 | # | 10406 |",
-        {".MEASURED_IMAGES_PER_S": {"vit_tiny_patch16_224": 10406}, ".BATCH_SIZE": 2},
-    ),
     Case("large_intervals --trials 1", "skewed clusters of 1 to 4: mean #% of 1"),
     Case("large_schedule", "11,996 images are done, and 4 were given up.", {".N_IMAGES": 12_000}),
     Case("resume 100 run", "100 images, 800 of 800 rows in 1 parts"),
@@ -338,17 +329,25 @@ SLOW_CASES = [
         "edit_loop $imagenette/images --images 1 --edits 1", "CPU time, after an edit: median # s"
     ),
     Case(
-        f"gpu $tars vit_base players.grid=4 engine.precision=mixed --answers resnet18 {GPU}",
-        "| estimate: images/s | # |",
-        GPU_MODELS,
-        variant="answers",
+        "gpu $tars --model mobilenetv3_small_100 --job heatmaps --sides loop quantus --seconds 0",
+        "quantus: # images per second",
+        SMALL_GPU_BENCHMARK,
+        fixtures=["quantus"],
+        variant="peers",
     ),
     Case(
-        f"gpu $tars resnet18 players.grid=4 engine.precision=mixed --answers resnet18 {GPU}",
-        "| estimate: images/s | # |",
-        GPU_MODELS,
-        variant="mixed_cnn",
+        "gpu $tars --model test_resnet --sides bare",
+        "bare: # passes per second",
+        SMALL_GPU_BENCHMARK,
+        variant="bare",
     ),
+    Case(
+        "gpu $imagenette/images --model mobilenetv3_small_100 --job heatmaps --sides ours "
+        f"--seconds 3 --set {NO_RAY} report=false",
+        "ours: # images per second",
+        variant="ours",
+    ),
+    Case("host_time $tars --images 1 3", ": # ms for an image"),
     Case("imputation $imagenette/images --images 1 --grid 2", "The AUCs differ by at most 0.00#."),
     Case(
         "large_audit out --images 4000",

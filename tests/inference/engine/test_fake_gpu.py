@@ -108,9 +108,11 @@ def test_methods_neither_wait_for_gpu_nor_mix_devices(gpu_model, monkeypatch, su
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("gpu_model", ["test_vit"], indirect=True)
-def test_maskings_neither_wait_for_gpu_nor_mix_devices(gpu_model, subtests) -> None:
+def test_no_masking_mixes_devices_and_only_the_imputation_waits(gpu_model, subtests) -> None:
     for masking in list_distinct_presets("masking"):
-        with subtests.test(masking):
+        # The imputation asks the device which images need more iterations.
+        waits = pytest.raises(UsageError, match="nonzero: a value of the device")
+        with subtests.test(masking), waits if "imputation" in masking else nullcontext():
             dry_run_or_skip(gpu_model, masking=masking, method="moxi_insertion")
 
 

@@ -9,12 +9,18 @@ from pixel_quorum.inference.masking import ImageCoalitions
 from pixel_quorum.inference.masking.composition import (
     ImageWithFill,
     compose_by_copying,
-    compose_in_few_operations,
+    gather_resident_rows,
+    select_pixels,
 )
 from pixel_quorum.inference.players.regions import build_grid_regions
 
 
-@pytest.mark.parametrize("compose", [compose_by_copying, compose_in_few_operations])
+def compose_from_slots(model, parts):
+    n_rows = sum(map(len, parts))
+    return select_pixels(model, gather_resident_rows(model, parts, n_rows + 3))[:n_rows]
+
+
+@pytest.mark.parametrize("compose", [compose_by_copying, compose_from_slots])
 @pytest.mark.parametrize(("n_channels", "dtype"), [(3, torch.float32), (1, torch.bfloat16)])
 def test_images_with_different_players_and_fills_share_a_batch(compose, n_channels, dtype):
     generator = torch.Generator().manual_seed(0)

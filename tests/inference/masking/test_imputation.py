@@ -103,7 +103,7 @@ def test_fully_hidden_image_becomes_zero_and_rows_are_independent(sides):
         assert torch.equal(actual_CHW, fill_harmonically(x_CHW[None], hidden_HW[None])[0])
 
 
-def test_gpu_gets_the_pixels_of_a_cpu_although_it_never_stops_early():
+def test_gpu_gets_the_pixels_of_a_cpu():
     hidden_BHW = torch.stack(list(generate_masks(48, 40)))
     x_BCHW = make_image(48, 40).expand(len(hidden_BHW), -1, -1, -1).clone()
     expected_BCHW = fill_harmonically(x_BCHW, hidden_BHW)
@@ -112,7 +112,18 @@ def test_gpu_gets_the_pixels_of_a_cpu_although_it_never_stops_early():
     assert torch.equal(actual_BCHW, expected_BCHW)
 
 
-def test_gpu_needs_at_most_1000_operations_for_a_batch():
+def test_a_few_uneven_masks_among_patches_are_refined_as_if_alone():
+    x_CHW = make_image(64, 64)
+    hidden_BHW = torch.zeros(5, 64, 64, dtype=torch.bool)
+    hidden_BHW[:, :32, 16:] = True
+    hidden_BHW[3] = True
+    hidden_BHW[3, 7, 9] = hidden_BHW[3, 50, 41] = False
+    actual_BCHW = fill_harmonically(x_CHW.expand(5, -1, -1, -1), hidden_BHW, imitates_gpu=True)
+    for actual_CHW, hidden_HW in zip(actual_BCHW, hidden_BHW, strict=True):
+        assert torch.equal(actual_CHW, fill_harmonically(x_CHW[None], hidden_HW[None])[0])
+
+
+def test_a_gpu_imputes_patches_in_at_most_600_operations_and_waits_once():
     operations = []
 
     class Recorder(TorchDispatchMode):
@@ -120,12 +131,15 @@ def test_gpu_needs_at_most_1000_operations_for_a_batch():
             operations.extend([] if func.is_view else [func])
             return func(*args, **kwargs or {})
 
-    x_BCHW = torch.empty(64, 3, 224, 224, device="meta")  # Reading a value would raise an error.
-    hidden_BHW = x_BCHW[:, 0] > 0
+    x_BCHW = torch.ones(8, 3, 224, 224)
+    hidden_BHW = torch.zeros(8, 224, 224, dtype=torch.bool)
+    hidden_BHW[:, 32:96, 64:] = True
     with Recorder():
-        fill_harmonically(x_BCHW, hidden_BHW)
-    assert len(operations) <= 1000
-    assert torch.ops.aten._linalg_check_errors.default not in operations  # It waits for a GPU.
+        fill_harmonically(x_BCHW, hidden_BHW, imitates_gpu=True)
+    assert len(operations) <= 600
+    aten = torch.ops.aten
+    waits = (aten.nonzero, aten._local_scalar_dense, aten._linalg_check_errors)
+    assert [x.overloadpacket for x in operations if x.overloadpacket in waits] == [aten.nonzero]
 
 
 def test_noise_is_seeded_in_raw_pixel_units_and_only_on_hidden_pixels(tiny_model):

@@ -4,29 +4,33 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from torch import nn
 
 from pixel_quorum.attribution.methods.random import Random
 from pixel_quorum.attribution.methods.subset import Subset
 from pixel_quorum.attribution.scores.target import Target
 from pixel_quorum.attribution.searches.greedy import Greedy
 from pixel_quorum.core.counters import Counters
-from pixel_quorum.inference.masking.linear_imputation import LinearImputation
-from pixel_quorum.models import Model
 from pixel_quorum.runtime.run.schedule import ActorReport
 from pixel_quorum.runtime.run.workers import actors, placement
 from pixel_quorum.runtime.run.workers.gpu_usage import describe_gpu_usage
-from pixel_quorum.runtime.run.workers.workload import (
-    GPU_FLOPS,
-    GPU_S_PER_IMPUTED_VALUE,
-    Workload,
-    build_workload,
-)
+from pixel_quorum.runtime.run.workers.pace import Pace, StepPlan
+from pixel_quorum.runtime.run.workers.workload import Workload
 from tests.support.one_image import build_curves_work
 
 GB = 2**30
 CLUSTER = dict.fromkeys(["address", "actors", "threads", "gpus_per_actor"]) | {"cpu_actors": 0}
-LARGE = Workload(images=50_000, forwards=3e7, worker_bytes=3 * GB // 2, can_share_gpu=True)
+PACE = Pace(
+    plan=StepPlan(),
+    device_s=10e-6,
+    host_s=100e-6,
+    start_s=10.0,
+    host_bytes=GB,
+    gpu_bytes=GB // 2,
+    usable_gpu_bytes=16 * GB,
+)
+LARGE = Workload(
+    images=50_000, forwards=3e7, worker_bytes=3 * GB // 2, can_share_gpu=True, pace=PACE
+)
 CPU_NODE = {"CPU": 16.0, "memory": 64 * GB}
 GPU_NODE = CPU_NODE | {"GPU": 2.0}
 
@@ -34,6 +38,10 @@ GPU_NODE = CPU_NODE | {"GPU": 2.0}
 @pytest.fixture(autouse=True)
 def ignore_the_memory_of_this_machine(monkeypatch):
     monkeypatch.setattr(placement, "read_memory_limit", lambda: None)
+
+
+def with_pace(**changes):
+    return replace(LARGE, pace=replace(PACE, **changes))
 
 
 def plan(node, workload, **settings):
@@ -64,7 +72,10 @@ def test_a_large_run_gets_a_worker_for_each_core(workload, settings, expected):
         ({"memory": 8 * GB}, LARGE, {}, (4, 0.5)),
         ({}, replace(LARGE, images=200), {}, (2, 1)),
         ({}, replace(LARGE, images=500, forwards=10_000), {}, (2, 1)),
-        ({}, replace(LARGE, worker_bytes=10 * GB), {}, (2, 1)),
+        ({}, with_pace(gpu_bytes=4 * GB), {}, (4, 0.5)),
+        ({}, with_pace(usable_gpu_bytes=GB), {}, (2, 1)),
+        ({}, with_pace(host_s=None), {}, (2, 1)),
+        ({}, replace(LARGE, pace=None), {}, (2, 1)),
         ({}, replace(LARGE, can_share_gpu=False), {}, (2, 1)),
         ({}, LARGE, {"gpus_per_actor": 1.0}, (2, 1)),
         ({}, LARGE, {"actors": 2}, (2, 1)),
@@ -78,50 +89,28 @@ def test_workers_share_a_gpu_within_its_cores_and_memory(node, workload, setting
 
 
 @pytest.mark.parametrize(
-    ("gflops_per_pass", "n_images", "expected"),
-    [(35, 500, 1), (35, 50_000, 1), (8.2, 500, 2), (8.2, 50_000, 2), (1, 500, 7), (1, 50_000, 8)],
+    ("device_us", "n_images", "expected"),
+    [
+        (700, 50_000, 1),
+        (100, 50_000, 1),
+        (50, 50_000, 2),
+        (20, 50_000, 4),
+        (20, 600, 4),
+        (20, 300, 1),
+    ],
 )
-def test_a_gpu_gets_more_workers_the_less_work_its_model_is(gflops_per_pass, n_images, expected):
-    """These are ViT-B, ResNet-50 and a small transformer, with the default run's 660 passes."""
-    forwards = 660 * n_images
-    gpu_s = forwards * gflops_per_pass * 1e9 / GPU_FLOPS
-    workload = replace(LARGE, images=n_images, forwards=forwards, gpu_s=gpu_s)
+def test_a_gpu_gets_more_workers_the_faster_it_is_beside_its_host(device_us, n_images, expected):
+    """The host takes 40 µs for a pass. With 300 images, that is less than two starts."""
+    workload = with_pace(host_s=40e-6, device_s=device_us * 1e-6 + 1e-12)
+    workload = replace(workload, images=n_images, forwards=1500 * n_images)
     assert plan(CPU_NODE | {"GPU": 1.0}, workload).groups[0].actors == expected
-
-
-def test_imputation_counts_as_work_of_the_gpu_and_of_its_host(tiny_model):
-    def plan(**changes):
-        work = build_curves_work(tiny_model, methods={"random": Random()}, **changes)
-        return build_workload(work, 10, 100, on_gpu=True)
-
-    plain, imputed = plan(), plan(curve_masking=LinearImputation())
-    assert plain.imputations == 0 and 500 < imputed.imputations < 1000
-    solver_s = imputed.imputations * 3 * 160 * 160 * GPU_S_PER_IMPUTED_VALUE
-    assert imputed.gpu_s == pytest.approx(plain.gpu_s + solver_s)
-
-    busy, nodes = replace(LARGE, gpu_s=5000), [CPU_NODE | {"GPU": 1.0}]
-    assert busy.count_workers_per_gpu(nodes, 80 * GB) == 2
-    assert replace(busy, imputations=1e7).count_workers_per_gpu(nodes, 80 * GB) == 3
-
-
-def test_the_work_of_a_gpu_follows_from_the_flops_and_the_precision():
-    layers = nn.Conv2d(3, 8, 4, 4, bias=False), nn.Flatten(), nn.Linear(8 * 7 * 7, 10, bias=False)
-    preprocessing = {"input_size": (3, 28, 28), "mean": (0.5,) * 3, "std": (0.5,) * 3}
-    model = Model(module=nn.Sequential(*layers).requires_grad_(False), preprocessing=preprocessing)
-    flops = 2 * 8 * 7 * 7 * (3 * 4 * 4 + 10)
-
-    def estimate(model):
-        return build_workload(build_curves_work(model), 10, 100, on_gpu=True).gpu_s
-
-    assert estimate(model) == pytest.approx(1000 * flops / GPU_FLOPS)
-    assert estimate(replace(model, is_mixed=True)) == pytest.approx(estimate(model) / 8)
 
 
 def test_a_lighter_cell_of_a_sweep_keeps_the_running_workers(monkeypatch):
     monkeypatch.setattr("ray.cluster_resources", lambda: GPU_NODE)
     monkeypatch.setattr("ray.nodes", list)
     pool = actors.ActorPool({"cluster": CLUSTER, "model": {}}, plan(GPU_NODE, LARGE))
-    pool.fit_layout(replace(LARGE, gpu_s=1e6))
+    pool.fit_layout(with_pace(device_s=1.0))
     assert pool.layout.groups[0].actors == 16
     pool.fit_layout(replace(LARGE, can_share_gpu=False))
     assert pool.layout.groups[0].actors == 2
@@ -152,7 +141,7 @@ def test_the_first_worker_is_kept_if_it_fits_the_final_layout(node, is_kept, mon
     )
 
 
-def test_workers_are_planned_for_the_memory_that_was_free_before_they_started(monkeypatch):
+def test_workers_divide_the_memory_that_was_free_before_they_started(monkeypatch):
     used = [0, 20 * GB]
     node = GPU_NODE | {placement.PREPARED_RESOURCE: 1}
     gpu = SimpleNamespace(total_memory=24 * GB, name="gpu")
@@ -165,7 +154,7 @@ def test_workers_are_planned_for_the_memory_that_was_free_before_they_started(mo
     pool = actors.ActorPool({"cluster": CLUSTER, "model": {}}, plan(node, None))
     used[1] += 3 * GB
     pool.fit_layout(LARGE)
-    assert pool.layout.groups[0].actors == 4
+    assert (pool.layout.groups[0].actors, pool.layout.free_gpu_bytes) == (16, 4 * GB)
     pool.stop_sharing_gpus()
     pool.fit_layout(LARGE)
     assert pool.layout.groups[0].actors == 2
@@ -198,4 +187,8 @@ def test_the_last_line_names_the_limit_and_advises_only_workers_that_fit():
     assert describe_gpu_usage(starved, 3).endswith("gpus_per_actor=0.333.")
     assert describe_gpu_usage(starved, 2).endswith("its cores, or the reading of the images.")
     assert "more images" in describe_gpu_usage([build_report("a", 0.2, images=8)], 8)
+    plain = replace(build_report("a", 0.9), step_problem="It is not faster.")
+    assert describe_gpu_usage([plain, build_report("a", 0.9)], 8).endswith(
+        "1 of 2 workers had no compiled step. It is not faster."
+    )
     assert "memory was short" in describe_gpu_usage([build_report("a", 0.9, shrunk_batches=1)], 8)

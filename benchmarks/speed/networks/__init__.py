@@ -1,0 +1,1 @@
+"""The networks that benchmarks give to the commands of any checkout."""
