@@ -2,7 +2,7 @@
 address: null  # The address of a Ray cluster to join. null starts Ray on this machine.
 actors: null  # The number of workers. null fills the GPUs, or else the CPU cores. 0 computes in the command's own process, without Ray, so that debuggers work.
 threads: null  # The PyTorch threads of each worker. null takes 2. It takes 1 if no node has two cores, or if a comparison of methods has the images and the memory for more workers.
-gpus_per_actor: null  # The GPUs of each worker. With 0.5, two workers share a GPU. With 0, no GPU is used. null takes 1, or lets up to eight workers share a GPU in a comparison of methods, if one cannot keep it busy.
+gpus_per_actor: null  # The GPUs of each worker. With 0.5, two workers share a GPU. With 0, no GPU is used. null takes 1, or lets several workers share a GPU in a large comparison of methods, if a trial shows that one cannot keep it busy.
 cpu_actors: 0  # The number of CPU workers to start in addition to the GPU workers.
 nodes: null  # The number of worker nodes to which an autoscaling cluster should grow. null plans for its present nodes.
 node_cpus: null  # The CPU cores of each of these nodes. null takes those of the largest present node.

@@ -1,4 +1,4 @@
-"""Tests on a real GPU: run `pytest -m gpu`. They need only torch, timm, numpy and pytest."""
+"""Tests on a real GPU: run `pytest -m gpu`."""
 
 import pytest
 import torch
@@ -8,8 +8,12 @@ from pixel_quorum.attribution.methods.undesirable_loss import MaskLoss
 from pixel_quorum.core.system.torch_state import set_float32_precision
 from pixel_quorum.inference.engine import Engine, ObjectRows
 from pixel_quorum.inference.fast_copies import FastCopy
+from pixel_quorum.inference.game.compilation_trial import compile_step
+from pixel_quorum.inference.game.pass_sample import PassSample
 from pixel_quorum.inference.game.program import CoalitionProgram, CoalitionRows, ReadoutSpec
 from pixel_quorum.inference.game.session import ImageSession
+from pixel_quorum.inference.masking.blur import Blur
+from pixel_quorum.inference.masking.linear_imputation import LinearImputation
 from pixel_quorum.inference.masking.token_drop import TokenDrop
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.inference.players import View
@@ -196,3 +200,22 @@ def test_fp16_copy_is_close_to_its_model(name, masking):
         for one in (model, FastCopy(model, "fp16", masking).load())
     )
     torch.testing.assert_close(fast_CK, exact_CK, atol=0.05 * float(exact_CK.abs().max()), rtol=0)
+
+
+@pytest.mark.parametrize("is_mixed", [False, True])
+def test_the_compiled_step_passes_its_trial_and_agrees_with_the_cpu(is_mixed):
+    def sample_passes(device, is_mixed):
+        model = TimmModel(name="resnet18").load(device, "fp32")
+        model = model.with_mixed_precision(is_mixed).with_packed_weights()
+        views = [View(image_CHW, model.preprocessing) for image_CHW in draw_images()[:4]]
+        maskings = dict.fromkeys([Zero(), Blur(), LinearImputation()], 1)
+        return PassSample(model, views, PatchGrid(grid=7).cut(224, 224), maskings)
+
+    on_gpu = sample_passes("cuda", is_mixed)
+    compiled = on_gpu.time_passes(8, compile_step(on_gpu, 64))
+    expected = sample_passes("cpu", False).time_passes(8)
+    for actual, on_cpu in zip(compiled.outputs, expected.outputs, strict=True):
+        tolerance = 0.02 if is_mixed else 1e-4
+        torch.testing.assert_close(
+            actual.probability_C, on_cpu.probability_C, atol=tolerance, rtol=0
+        )
