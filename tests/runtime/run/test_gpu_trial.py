@@ -88,7 +88,7 @@ def test_a_missing_compiler_is_named_in_one_line(run_like_a_long_run, monkeypatc
     options = {"cpp.cxx": (None, "no-such-compiler"), "fx_graph_cache": False}
     monkeypatch.setattr(step, "COMPILER_OPTIONS", step.COMPILER_OPTIONS | options)
     torch.compiler.reset()
-    (line,) = re.findall(r".*\bcompile.*", run_like_a_long_run())
+    (line,) = re.findall(r".*(?:compiled step|not compile).*", run_like_a_long_run())
     assert line.startswith(f"{FALLBACK}It does not compile: ") and "no-such-compiler" in line
 
 
