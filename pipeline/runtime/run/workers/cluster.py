@@ -17,6 +17,7 @@ from ..errors import ClusterLostError
 from ..settings import ClusterSettings
 from .embedded_ray import (
     block_stop_signals,
+    kill_on_sigterm,
     kill_processes,
     list_helper_processes,
     list_ray_processes,
@@ -86,7 +87,8 @@ def _disconnect_afterwards(own_directory: str | None) -> Iterator[None]:
         if own_directory:
             processes |= list_ray_processes(own_directory)
             kill_processes(list_helper_processes(own_directory))
-        disconnect()
+        with kill_on_sigterm(processes):
+            disconnect()
         kill_processes(processes)
 
 

@@ -5,9 +5,11 @@ import os
 import re
 import signal
 import sys
+import threading
 import time
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 import psutil
@@ -31,6 +33,8 @@ RAY_DEFAULT_ENVIRONMENT = {
     # Actors cannot use prestarted workers, because they have an environment of their own.
     "RAY_prestart_worker_first_driver": "0",
     "RAY_enable_worker_prestart": "0",
+    # Without a dashboard, nothing reads the metrics that Ray's agent would keep collecting.
+    "RAY_enable_metrics_collection": "0",
     # The workers keep the command's priority. Beside a training, they would get little of a core.
     "RAY_worker_niceness": "0",
 }
@@ -47,6 +51,7 @@ cloud providers even if usage statistics are disabled.
 """
 EXIT_TIMEOUT_S = 5.0
 """The longest wait for killed processes, which need time to free their memory on a busy machine."""
+POLL_INTERVAL_S = 0.01
 
 
 def prepare_embedded_ray() -> dict[str, Any]:
@@ -130,6 +135,42 @@ def list_helper_processes(session_directory: str) -> list[psutil.Process]:
     return helpers
 
 
+@contextmanager
+def kill_on_sigterm(processes: Collection[psutil.Process]) -> Iterator[None]:
+    """During a block, kill each process as soon as a SIGTERM that it has blocked is sent to it.
+
+    `ray.shutdown` needs the raylet and the GCS server until it has disconnected. It then sends
+    SIGTERM to each of them, and waits a second before it kills them. An earlier SIGTERM, as from a
+    job scheduler, does not show that it has disconnected, and is ignored.
+    """
+    watched = [process for process in processes if not _has_pending_sigterm(process)]
+    has_ended = threading.Event()
+
+    def watch() -> None:
+        while not has_ended.wait(POLL_INTERVAL_S):
+            for process in filter(_has_pending_sigterm, watched):
+                with suppress(psutil.NoSuchProcess):
+                    process.kill()
+
+    watcher = threading.Thread(target=watch, name="shutdown", daemon=True)
+    watcher.start()
+    try:
+        yield
+    finally:
+        has_ended.set()
+        watcher.join()
+
+
+def _has_pending_sigterm(process: psutil.Process) -> bool:
+    """Check whether a process has been sent a SIGTERM that it blocks. Only Linux shows this."""
+    try:
+        status = Path(f"/proc/{process.pid}/status").read_bytes()
+    except OSError:
+        return False
+    pending = re.search(rb"^ShdPnd:\s*(\w+)", status, re.MULTILINE)
+    return pending is not None and bool(int(pending[1], 16) & (1 << (signal.SIGTERM - 1)))
+
+
 def kill_processes(processes: Collection[psutil.Process]) -> None:
     """Kill those of the processes that are still running, and wait until they have ended."""
     for process in processes:
@@ -139,4 +180,4 @@ def kill_processes(processes: Collection[psutil.Process]) -> None:
     for process in processes:
         with suppress(psutil.NoSuchProcess):
             while process.status() != psutil.STATUS_ZOMBIE and time.monotonic() < deadline:
-                time.sleep(0.01)
+                time.sleep(POLL_INTERVAL_S)

@@ -19,7 +19,12 @@ from pixel_quorum.runtime.run.stopping import listen_for_stop
 from pixel_quorum.runtime.run.workers import actors as actors_module
 from pixel_quorum.runtime.run.workers.actors import HealthMonitor, describe_actor_error
 from pixel_quorum.runtime.run.workers.cluster import connect_to_ray
-from pixel_quorum.runtime.run.workers.embedded_ray import PREPARED_RESOURCE
+from pixel_quorum.runtime.run.workers.embedded_ray import (
+    PREPARED_RESOURCE,
+    block_stop_signals,
+    kill_on_sigterm,
+    kill_processes,
+)
 from pixel_quorum.runtime.run.workers.placement import plan_actor_layout
 from tests.support.processes import ROOT
 from tests.support.ray_heads import build_offline_environment
@@ -204,6 +209,21 @@ def test_embedded_ray_is_private_and_leaves_no_process(tmp_path):
     assert not any("dashboard.py" in command for command in report["commands"].values())
     statuses = {x.pid: x.info["status"] for x in psutil.process_iter(["status"])}
     assert {statuses.get(int(pid)) for pid in report["commands"]} <= {None, psutil.STATUS_ZOMBIE}
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="Only Linux shows a pending signal.")
+def test_only_a_sigterm_during_the_shutdown_kills_a_process_that_blocks_it():
+    with block_stop_signals():
+        processes = [psutil.Popen(["sleep", "600"]) for _ in range(3)]
+    signalled_earlier, unsignalled, signalled = processes
+    try:
+        signalled_earlier.terminate()
+        with kill_on_sigterm(processes):
+            signalled.terminate()
+            assert signalled.wait(60) == -signal.SIGKILL
+        assert (signalled_earlier.poll(), unsignalled.poll()) == (None, None)
+    finally:
+        kill_processes(processes)
 
 
 @pytest.fixture
