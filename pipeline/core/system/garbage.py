@@ -22,3 +22,18 @@ def freeze_existing_objects() -> Iterator[None]:
     finally:
         _IS_FROZEN.clear()
         gc.unfreeze()
+
+
+@contextmanager
+def pause_collection() -> Iterator[None]:
+    """Collect no garbage during a block that imports large libraries, whose objects all stay."""
+    if not gc.isenabled():
+        yield
+        return
+    gc.disable()
+    try:
+        yield
+    finally:
+        # This moves the new objects to the oldest generation, so no young collection scans them.
+        with freeze_existing_objects():
+            gc.enable()

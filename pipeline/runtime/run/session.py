@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from ...core.components.options import Settings, read_options
 from ...core.storage import RowScope, RunDir
-from ...core.system.garbage import freeze_existing_objects
+from ...core.system.garbage import freeze_existing_objects, pause_collection
 from ...data import build_dataset
 from ...data.earlier_samples import save_earlier_samples
 from ...data.rings import stamp_split
@@ -221,7 +221,8 @@ class RunSession(ExitStack):
         if options.uses_embedded_ray and (cached or not has_parts or code.needs_worker()):
             self._give_ray_head_start(settings)
         with self.stop.interrupt_preparation():
-            from .reuse.inspection import Inspector  # It imports PyTorch.
+            with pause_collection():
+                from .reuse.inspection import Inspector  # It imports PyTorch.
 
             work, request, sites = self._build_request(study, settings)
             resolved = self.model.resolve_facts(settings, work).update_settings(request.settings)
