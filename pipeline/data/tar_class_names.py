@@ -18,6 +18,7 @@ from .classes.class_names import parse_class_names
 from .locations import to_local_path
 from .members import read_sample_members
 from .parsing.text_reading import read_optional_text
+from .samples import SampleRef
 from .shard_index import ShardIndex
 from .shard_listing import CLASS_NAMES_FILE, MANIFEST_FILE
 from .shard_source import ShardLocation
@@ -53,9 +54,7 @@ def find_class_names(shards: Sequence[ShardLocation], load_indexes: IndexLoader)
 
 def is_packed(index: ShardIndex) -> bool:
     """Return whether the first labelled sample's JSON names its class, as `pack` writes it."""
-    return any(
-        _read_class_name(index, int(first)) for first in np.flatnonzero(index.labels >= 0)[:1]
-    )
+    return any(_read_class_names(index, np.flatnonzero(index.labels >= 0)[:1]).values())
 
 
 def _get_directory(url: str) -> str:
@@ -120,20 +119,23 @@ def _read_names_in_samples(
         if places:
             # The last label is read again, to notice a tar of another pack.
             wanted = (places.keys() - seen) | {max(places)}
-            names_by_shard[shard] = [
-                _read_class_name(index, places[label]) if label in wanted else ""
-                for label in range(max(places) + 1)
-            ]
+            names = _read_class_names(index, np.array([places[label] for label in sorted(wanted)]))
+            names_by_shard[shard] = [names.get(label, "") for label in range(max(places) + 1)]
             seen |= wanted
     return names_by_shard
 
 
-def _read_class_name(index: ShardIndex, position: int) -> str:
+def _read_class_names(index: ShardIndex, positions: np.ndarray) -> dict[int, str]:
+    """Return the name of each label that the samples at some positions have."""
+    samples = zip(index.iter_refs(positions), index.labels[positions].tolist(), strict=True)
+    return {label: _read_class_name(ref, label) for ref, label in samples}
+
+
+def _read_class_name(ref: SampleRef, label: int) -> str:
     """Return the name of a sample's label from its JSON, or an empty string."""
-    ref = index.get_ref(position)
     with suppress(ValueError, KeyError, TypeError, RecursionError):
         record = json.loads(read_sample_members(ref, ["json"])["json"])
-        if record["label"] == index.labels[position] and isinstance(record["class_name"], str):
+        if record["label"] == label and isinstance(record["class_name"], str):
             return record["class_name"]
     return ""
 
