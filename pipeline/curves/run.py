@@ -5,8 +5,10 @@
 
 import logging
 from collections.abc import Callable, Container, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 from ..core.components.options import Settings
@@ -46,6 +48,8 @@ UNFINISHED_NOTE = (
 )
 COMMAND_SETTINGS = ("report", "display_names")
 """The settings of `run` that no worker gets."""
+REPORT_MODULES = ("pixel_quorum.curves.study", "pixel_quorum.analysis.report.figures")
+"""These import SciPy's statistics and Matplotlib, which takes a third of a small report's time."""
 
 
 def run_main_job(settings: Settings, optional_methods: Container[str] = ()) -> None:
@@ -74,6 +78,7 @@ def compute_and_report(settings: Settings) -> None:
     print("Checking a few images ...", flush=True)
     with (
         _report_early_end(settings) as started,
+        ThreadPoolExecutor(1, "import") as importer,
         tracking.track_evaluation(evaluation) as log_outcome,
         listen_for_stop(evaluation) as stop,
         RunSession(
@@ -89,8 +94,12 @@ def compute_and_report(settings: Settings) -> None:
         preview = partial(
             write_report, settings, PARTIAL_REPORT_PREFIX, run.request.scope, is_preview=True
         )
+        has_preview = seconds > PREVIEW_THRESHOLD_S
+        if worklist.images and not (has_preview or run.options.is_in_process):
+            for name in REPORT_MODULES:  # The driver would otherwise only wait for its workers.
+                importer.submit(import_module, name)
         # On the workers, `CurvesWork` computes the rows of each image, and a `Writer` stores them.
-        outcome = session.compute(run, worklist, preview if seconds > PREVIEW_THRESHOLD_S else None)
+        outcome = session.compute(run, worklist, preview if has_preview else None)
         log_outcome(outcome.raise_early_end())
     _report_outcome(settings, outcome)
 
