@@ -46,8 +46,8 @@ if TYPE_CHECKING:
 
 PREVIEW_IMAGES = 8
 MIN_IMAGES_FOR_PREVIEW = 3 * PREVIEW_IMAGES
-RAY_HEAD_START_S = 3.0
-"""The longest wait for Ray before the driver loads its model. Ray normally starts in a second."""
+RAY_HEAD_START_S = 15.0
+"""The longest wait for Ray before the driver loads its model. Ray normally needs a few seconds."""
 
 
 @dataclass
@@ -409,7 +409,8 @@ class RunSession(ExitStack):
     def _give_ray_head_start(self, settings: Settings) -> None:
         """Start the first worker, which loads the model while the driver checks its own copy.
 
-        The driver waits a little, because two threads that import modules block each other.
+        The driver waits until that worker is requested. Its import of PyTorch would hold up the
+        thread that starts Ray, and the worker needs longer than the driver to get ready.
         """
         pool = self._workers.start(settings)
         with self.stop.interrupt_preparation():
