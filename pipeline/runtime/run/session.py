@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from ...core.components.options import Settings, read_options
 from ...core.storage import RowScope, RunDir
-from ...core.system.garbage import freeze_existing_objects
+from ...core.system.garbage import freeze_existing_objects, pause_collection
 from ...data import build_dataset
 from ...data.earlier_samples import save_earlier_samples
 from ...data.rings import stamp_split
@@ -48,8 +48,8 @@ if TYPE_CHECKING:
 
 PREVIEW_IMAGES = 8
 MIN_IMAGES_FOR_PREVIEW = 3 * PREVIEW_IMAGES
-RAY_HEAD_START_S = 3.0
-"""The longest wait for Ray before the driver loads its model. Ray normally starts in a second."""
+RAY_HEAD_START_S = 15.0
+"""The longest wait for Ray before the driver loads its model. Ray normally needs a few seconds."""
 
 
 @dataclass
@@ -224,7 +224,8 @@ class RunSession(ExitStack):
         if options.uses_embedded_ray and (cached or not has_parts or code.needs_worker()):
             self._give_ray_head_start(settings)
         with self.stop.interrupt_preparation():
-            from .reuse.inspection import Inspector  # It imports PyTorch.
+            with pause_collection():
+                from .reuse.inspection import Inspector  # It imports PyTorch.
 
             work, request, sites = self._build_request(study, settings)
             resolved = self.model.resolve_facts(settings, work).update_settings(request.settings)
@@ -411,7 +412,8 @@ class RunSession(ExitStack):
     def _give_ray_head_start(self, settings: Settings) -> None:
         """Start the first worker, which loads the model while the driver checks its own copy.
 
-        The driver waits a little, because two threads that import modules block each other.
+        The driver waits until that worker is requested. Its import of PyTorch would hold up the
+        thread that starts Ray, and the worker needs longer than the driver to get ready.
         """
         pool = self._workers.start(settings)
         with self.stop.interrupt_preparation():
