@@ -20,6 +20,12 @@ confidence: 0.95  # The confidence level of all intervals and comparisons.
 seed: 0  # The seed of the bootstrap.
 gallery: 24  # The number of images in the report's gallery.
 display_names: {}  # The names of methods in the report, figures and tables for papers, as in display_names.moxi_fast=Ours. The run directory remembers them.
+table:  # A table in your own layout. The command then writes only that table, and later commands renew it.
+  name: null  # The name of its files in <out>/tables/custom.
+  rows: [method]  # The axes of the rows: method | model | metric | objective | subset | target | dataset | any setting, such as players.grid
+  columns: [metric, objective]  # The axes of the columns, beginning with the outermost heading.
+  select: {}  # The values of an axis that are shown, in their order, as in 'table.select.metric=[imputed,passes,seconds]'
+  names: {}  # The text for a value or an axis, as in table.names.resnet18=ResNet-18
 shards: null  # The new location of the run's images. null means that they have not moved.
 plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].
 lock:

@@ -9,27 +9,69 @@ It covers all models and settings in the directory, without the rows of images t
 removed or changed. rows=last covers only the last command, and rows=all every stored row.
 A command that only sets display_names keeps the rows and the statistics of the present report.
 
+table.name= writes only one table, in the layout that the other settings of `table` describe. Every
+later report renews it.
+
 join= first copies the rows of other run directories, which are only read. Equal rows count once,
 and two versions of a method or of an image are refused.
 
     pixel-quorum aggregate out=runs/pets tracking=online
     pixel-quorum aggregate out=runs/pets against=gradcam by=class_name
     pixel-quorum aggregate out=runs/pets against=gradcam margin=0.01 cluster=label
+    pixel-quorum aggregate out=runs/pets table.name=models 'table.columns=[model,metric]'
     pixel-quorum aggregate out=runs/all 'join=[runs/part-*,s3://lab/baselines]'
 """
 
 import os
+from collections.abc import Collection
 from typing import Any
 
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.runtime.config import entry_point, history
-from pixel_quorum.runtime.config.job_schemas import AggregateConfig
+from pixel_quorum.runtime.config.job_schemas import AggregateConfig, TableConfig
 
 
 @entry_point("aggregate", AggregateConfig)
 def main(settings: dict[str, Any]) -> None:
     """Aggregate a run, and print its tables and the path of its report."""
+    if "*" in settings["out"] and not os.path.exists(settings["out"]):
+        raise UsageError(
+            "out: Give one directory. To make one table of several, write out=<new directory> "
+            "'join=[<pattern>]'."
+        )
+    if read_options(AggregateConfig, settings).table == TableConfig():
+        _write_report(settings, history.list_typed_names())
+    else:
+        _write_custom_table(settings)
+
+
+def _write_custom_table(settings: dict[str, Any]) -> None:
+    """Write and print the table of the setting `table`. Its statistics concern no other table."""
+    from pixel_quorum.analysis.report.document import Output, TableBlock
+    from pixel_quorum.core.storage import Storage, open_rows
+    from pixel_quorum.core.storage.gaps import list_gaps
+    from pixel_quorum.curves.custom_tables.files import FOLDER, write_custom_table
+    from pixel_quorum.curves.custom_tables.request import STATISTICS, TableRequest
+    from pixel_quorum.curves.rows import CURVES
+
+    request, config = TableRequest.from_settings(settings), read_options(AggregateConfig, settings)
+    if config.against or config.by or config.margin:
+        raise UsageError(
+            "table.name: against, by and margin do not apply to such a table. Give them in a "
+            "command of their own, or compare subsets with 'table.select.subset=[correct,wrong]'."
+        )
+    if config.join or config.display_names:  # These concern all tables.
+        _write_report(settings | {name: getattr(AggregateConfig, name) for name in STATISTICS}, ())
+    table = write_custom_table(config.out, request, config.plugins)
+    print(TableBlock(table, Output.TERMINAL, heading=request.name, may_continue=True).to_text())
+    for gap in list_gaps(open_rows(config.out, CURVES, config.rows)):
+        print(f"warning: {gap}")
+    print(f"table: {Storage(config.out).location('tables', FOLDER, f'{request.name}.tex')}")
+
+
+def _write_report(settings: dict[str, Any], typed_names: Collection[str]) -> None:
+    """Join any other directories, and write all files. `typed_names` are those of the command."""
     from pixel_quorum.runtime.aggregation import (
         GrowingText,
         aggregate_and_report,
@@ -37,12 +79,7 @@ def main(settings: dict[str, Any]) -> None:
     )
     from pixel_quorum.runtime.report_choice import recall_choice
 
-    if "*" in settings["out"] and not os.path.exists(settings["out"]):
-        raise UsageError(
-            "out: Give one directory. To make one table of several, write out=<new directory> "
-            "'join=[<pattern>]'."
-        )
-    if choice := recall_choice(settings, history.list_typed_names()):
+    if choice := recall_choice(settings, typed_names):
         settings = settings | choice
         kept = " ".join(f"{name}={value}" for name, value in choice.items())
         print(f"Only names change, so the report keeps its {kept}.\n", flush=True)

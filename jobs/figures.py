@@ -3,9 +3,10 @@
 The command reads <out>/curves.parquet and writes to <out>/figures. Each objective gets a figure
 that is one column wide, and both objectives together get a figure that is two columns wide. Each
 objective also gets a grid of images by methods, in which the regions are coloured by their step.
-A further grid shows the heatmaps. After `aggregate against=...`, the largest wins and losses are
-drawn too. Further plots show each metric against a swept number and against the methods' cost. The
-tables for a paper are in <out>/tables.
+A further grid shows the heatmaps. With several models, each has its own grids, and the files
+without a model in their name show all models. After `aggregate against=...`, the largest wins and
+losses are drawn too. Further plots show each metric against a swept number and against the methods'
+cost. The tables for a paper are in <out>/tables.
 
     pixel-quorum figures out=runs/mine
     pixel-quorum figures out=runs/mine 'keys=[cat/12,dog/3]' 'only=[mine,gradcam]'
@@ -13,7 +14,7 @@ tables for a paper are in <out>/tables.
 
 import sys
 from collections.abc import Collection, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
@@ -188,6 +189,7 @@ def draw_grids(config: FiguresConfig, styles: MethodStyles) -> Iterator[tuple[st
     all_rows_gallery = OrderGallery(run, all_names, config.plugins)
     rows_by_image = [select_drawn_rows(rows, all_rows_gallery) for rows in rows_by_image]
     models = sorted({name.model for name in all_names.values()})
+    all_entries = []
     for model, slug in zip(models, slugify_distinctly(models), strict=True):
         own_rows = [
             [x for x in rows if all_names[x["fingerprint"]].model == model]
@@ -202,6 +204,13 @@ def draw_grids(config: FiguresConfig, styles: MethodStyles) -> Iterator[tuple[st
                 print(f"warning: {entry.key}: {error}", file=sys.stderr)
         for name, figure in draw_order_grids(entries, styles, config.double, config.only):
             yield f"{slug}_{name}" if len(models) > 1 else name, figure
+        all_entries += [
+            replace(x, views=[replace(view, model=model) for view in x.views]) for x in entries
+        ]
+    if len(models) > 1:
+        keys = [key for _, key in images]
+        all_entries.sort(key=lambda entry: keys.index(entry.key))
+        yield from draw_order_grids(all_entries, styles, config.double, config.only)
 
 
 def draw_comparisons(config: FiguresConfig) -> Iterator[tuple[str, Figure]]:

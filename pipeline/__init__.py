@@ -49,6 +49,7 @@ if TYPE_CHECKING:
         repair,
         to_shapiq,
         value_function,
+        write_table,
     )
 
     __version__: str
@@ -68,6 +69,7 @@ __all__ = [
     "repair",
     "to_shapiq",
     "value_function",
+    "write_table",
 ]
 
 

@@ -20,6 +20,7 @@ from pixel_quorum.analysis.statistics.decision import decide_from_gains
 from pixel_quorum.analysis.statistics.intervals import (
     compute_difference_interval,
     draw_conclusions,
+    estimate_difference,
     estimate_mean,
 )
 from pixel_quorum.analysis.statistics.paired import compare_paired
@@ -313,7 +314,7 @@ def _find_required_images(distribution: Distribution, effect: float, runs: int) 
         rng = np.random.default_rng(n_images)
         n_detected = 0
         for _ in range(runs):
-            estimate = estimate_mean(effect + distribution(rng, (n_images,)))
+            estimate = estimate_difference(effect + distribution(rng, (n_images,)))
             n_detected += draw_conclusions([estimate], confidence=CONFIDENCE)[0].is_significant
         if n_detected / runs >= TARGET_POWER:
             return n_images

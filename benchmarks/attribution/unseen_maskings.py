@@ -106,7 +106,7 @@ def list_qualities(row: Row) -> list[float]:
 
 
 def build_table(results: Results, title: str) -> Table:
-    """Tabulate each method's quality, and the reference's lead on the images that both have."""
+    """Tabulate each method's quality, and the reference's lead under each masking."""
     lines = []
     for name in results:
         pairs = pair_rows(results, name, REFERENCE)
@@ -114,7 +114,7 @@ def build_table(results: Results, title: str) -> Table:
             continue
         quality_n2M = np.array([[list_qualities(row) for row in pair] for pair in pairs])
         lead_nM = quality_n2M[:, 1] - quality_n2M[:, 0]
-        leads = (lead_nM[:, 0], lead_nM[:, 1:].mean(1))
+        leads = (*lead_nM.T, lead_nM[:, 1:].mean(1))
         lines.append(
             [
                 name,
@@ -125,7 +125,8 @@ def build_table(results: Results, title: str) -> Table:
             ]
         )
     heads = ["method", "n", "forward passes", "own masking", *UNSEEN_MASKINGS]
-    heads += [f"lead of {REFERENCE}, own masking", "lead, mean of the unseen"]
+    heads += [f"lead of {REFERENCE}, {name}" for name in ("own masking", *UNSEEN_MASKINGS)]
+    heads.append("lead, mean of the unseen")
     return Table(heads, lines, title)
 
 

@@ -10,6 +10,7 @@ subtrees:
     entries:
       - file: docs/attribution-methods.md
       - file: docs/metrics.md
+      - file: docs/tables.md
       - file: docs/exports.md
       - file: docs/own-method.md
       - file: docs/datasets.md

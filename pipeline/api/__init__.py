@@ -1,6 +1,7 @@
 """Compare attribution methods, audit models and explain images from Python.
 
 - `compare_methods` runs the main job on a data set, and `load_comparison` reads its results.
+- `write_table` lays out a table for a paper from stored results.
 - `audit` says how good a model is, where it fails and why.
 - `repair` refits the last layer of an audited model.
 - `reevaluate` checks a new checkpoint against a baseline. Only these four jobs use Ray.
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from .repairs import Repaired, load_repair, repair
     from .results import Explained
     from .shapiq_values import to_shapiq
+    from .tables import WrittenTable, write_table
 
 __all__ = [
     "AuditResult",
@@ -42,6 +44,7 @@ __all__ = [
     "MethodComparison",
     "Repaired",
     "ValueFunction",
+    "WrittenTable",
     "audit",
     "compare_methods",
     "evaluate_heatmaps",
@@ -54,6 +57,7 @@ __all__ = [
     "repair",
     "to_shapiq",
     "value_function",
+    "write_table",
 ]
 _NAMES_BY_MODULE = {
     "audits": ["AuditResult", "audit"],
@@ -66,6 +70,7 @@ _NAMES_BY_MODULE = {
     "repairs": ["Repaired", "load_repair", "repair"],
     "results": ["Explained"],
     "shapiq_values": ["to_shapiq"],
+    "tables": ["WrittenTable", "write_table"],
 }
 
 

@@ -9,6 +9,7 @@ import pyarrow as pa
 
 from ..analysis.report.content import MeanCurve
 from ..analysis.report.method_styles import STYLES_FILE_STEM
+from ..analysis.report.tables import explain_radius
 from ..analysis.statistics.groups import LABEL_COLUMNS
 from ..analysis.statistics.summary_files import build_typed_table
 from ..attribution.metrics.direction import (
@@ -29,15 +30,18 @@ from .analysis.aggregate import (
     CurvesAggregate,
     aggregate_curves,
 )
+from .analysis.columns import GridCell
 from .analysis.curve_sums import AUC_NAMES
 from .analysis.paper_tables import PUBLISHED_COLUMNS
 from .analysis.scores import Scores
 from .analysis.summaries import OBJECTIVE_SPECIFIC_COLUMNS, GroupSummary, Summary
+from .custom_tables.files import renew_custom_tables
 from .evaluation import Evaluation
 from .report.column_titles import build_column_titles
 from .report.differences import list_extremes
 from .report.document import build_document, format_main_tables, list_image_warnings
 from .report.interactions import collect_interaction_numbers
+from .report.marks import ACROSS_COLUMNS_NOTE, WEAK_NOTE, explain_missing_marks, format_cell
 from .report.pairs import collect_pair_numbers
 from .report.section import build_section
 from .report.table_columns import TableColumns
@@ -97,8 +101,11 @@ def summarize_curves(
         numbers=numbers | collect_interaction_numbers(aggregate) | collect_pair_numbers(aggregate),
         extra_files=extra_files,
         build_image_files=partial(_build_image_files, aggregate.scores),
+        renew_custom_tables=partial(renew_custom_tables, run.out, options.plugins),
         directions=directions,
         cell_scores=[_build_cell_score(aggregate, columns, group) for group in aggregate.groups],
+        cells=aggregate.options.cells,
+        cell_legend=_explain_cell_scores(aggregate),
         optional_columns=[*OBJECTIVE_SPECIFIC_COLUMNS, *PUBLISHED_COLUMNS],
     )
 
@@ -184,35 +191,43 @@ def _collect_tracked_numbers(aggregate: CurvesAggregate) -> tuple[dict[str, floa
     return numbers, directions
 
 
+def _explain_cell_scores(aggregate: CurvesAggregate) -> str:
+    grids = aggregate.metric_grids
+    sentences = [explain_radius(aggregate.confidence), ACROSS_COLUMNS_NOTE]
+    sentences += [WEAK_NOTE] * any(grid.controls for grid in grids)
+    return " ".join([*sentences, *explain_missing_marks(x for y in grids for x in y.columns)])
+
+
 def _build_cell_score(
     aggregate: CurvesAggregate, columns: TableColumns, result: GroupSummary
 ) -> CellScore:
     """Return the mean result of a group as a score for comparing the runs of a sweep."""
     summary, group = result.summary, result.group
-    measure_name = AUC_NAMES.get(group.measure) or group.measure
+    quantity = aggregate.options.quantity
+    measure = group.measure if quantity == "value" else quantity
+    measure_name = AUC_NAMES.get(measure) or measure
     has_twin = math.isnan(summary["auc_probability"]) and any(
         other is not result
         and other.group.fingerprint == group.fingerprint
         and math.isclose(other.summary["value"], summary["value"])
         for other in aggregate.groups
     )
-    tested, shown = aggregate.columns[group.labels], columns.find(summary).content
-    methods = {x: next(y for y in tested.cells if x.order_id in y) for x in tested.groups}
+    shown = columns.find(summary).content
+    cell = shown.cells[shown.find_method(group)]
+    # A single seed, or a second order of a method, has no marks of its own in the main table.
+    is_shown = group.objective == cell.groups[0].objective and len(cell.groups) == 1
+    mean, low, high = (summary[quantity + end] for end in ("", "_low", "_high"))
+    unmarked = GridCell(groups=[group], mean=mean, low=low, high=high)
     (title,) = build_column_titles([shown])
     if not shown.objective and summary["evaluations_total"] > summary["evaluations"]:
         title += f" of its {group.objective} order"
     return CellScore(
         fingerprint=group.fingerprint,
         name=f"{group.objective} {measure_name}",
-        value=summary["value"],
+        value=summary[quantity],
+        shown=format_cell(cell if is_shown else unmarked),
         n=summary["n"],
         more_is_better=MORE_IS_BETTER[group.get_sign()],
-        setup=group.labels,
-        beats=frozenset(
-            x.fingerprint for x in methods if tested.ranking.beats(methods[group], methods[x])
-        ),
-        is_ranked=tested.ranking.is_ranked,
-        is_weak=any(cell.is_weak and group.order_id in x for x, cell in shown.cells.items()),
         shared_name=measure_name if has_twin else "",
         display_name=f"{aggregate.styles.format_title(group.name.method)}: {title}",
     )

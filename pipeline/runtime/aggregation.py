@@ -65,6 +65,7 @@ def aggregate_and_report(
     sweep_cells = load_cell_records(run) if scopes is None else cells
     summaries = registry.summarize_run(settings | {"cells": sweep_cells}, scopes, on_table)
     on_summaries(summaries)
+    sweep_cells = next((summary.cells for summary in summaries if summary.cells), sweep_cells)
     for summary in summaries:
         save_study_files(run, summary, sweep_cells)
     notes = [*notes, *_list_notes(summaries)]
@@ -75,17 +76,19 @@ def aggregate_and_report(
         summaries = [conclusion.summary, *summaries]
     paragraphs = [summary.document.to_text() for summary in summaries]
 
-    scored_cells = _score_cells(settings, summaries, sweep_cells)
-    if scored_cells:
+    tables = {name: x for summary in summaries for name, x in summary.document.tables.items()}
+    if scored_cells := _score_cells(settings, summaries, sweep_cells):
         subject = " ".join(filter(None, (summary.subject for summary in summaries)))
-        table = replace(comparison.build_sweep_table(scored_cells), subject=subject)
+        legend = " ".join(filter(None, (summary.cell_legend for summary in summaries)))
+        table = replace(comparison.build_sweep_table(scored_cells, legend), subject=subject)
+        tables["sweep"] = table
         save_summary(run, "sweep", table.records)
-        _save_table(run, "sweep", table)
+        save_table(run, "sweep", table)
         # The main job has shown these means as methods by cells.
         paragraphs += [table.to_text()] * all("cells" not in x.document for x in summaries)
-
-    tables = {name: x for summary in summaries for name, x in summary.document.tables.items()}
-    _remove_other_tables(run, [*tables, "sweep"] if scored_cells else list(tables))
+    _remove_other_tables(run, list(tables))
+    for summary in summaries:
+        summary.renew_custom_tables()
 
     with announce_if_slow("Writing the report ...", sys.stderr):
         # A gallery also includes the images that any section links to.
@@ -94,7 +97,7 @@ def aggregate_and_report(
         )
         sections = [summary.build_section(config.gallery, linked) for summary in summaries]
         if scored_cells:
-            sections.append(comparison.build_sweep_section(scored_cells))
+            sections.append(comparison.build_sweep_section(scored_cells, tables["sweep"]))
         report_path = page.write_report(
             run,
             sections,
@@ -189,7 +192,7 @@ def save_study_files(
         for name, batches in summary.build_image_files().items():
             replace_table(run, name, batches)
     for name, table in summary.document.tables.items():
-        _save_table(run, name, table)
+        save_table(run, name, table)
 
 
 def _list_notes(summaries: Sequence[StudySummary]) -> list[str]:
@@ -206,7 +209,7 @@ def _list_notes(summaries: Sequence[StudySummary]) -> list[str]:
     return [line for line in lines if line]
 
 
-def _save_table(run: Storage, name: str, table: Table) -> None:
+def save_table(run: Storage, name: str, table: Table) -> None:
     """Write a table to `<out>/tables` in each of its file formats."""
     for extension, content in table.to_all_formats().items():
         run.write(run.path(f"tables/{name}.{extension}"), content.encode())

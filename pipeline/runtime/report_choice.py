@@ -18,8 +18,17 @@ from .config.composition import quote_text
 from .config.job_schemas import AggregateConfig
 
 CHOICE_FILE = f"{SCOPE_FOLDER}/report.json"
-PRESENTATION_SETTINGS = ("out", "display_names", "gallery", "tracking", "plugins", "lock", "shards")
-"""The settings of `aggregate` that change no number."""
+PRESENTATION_SETTINGS = (
+    "out",
+    "display_names",
+    "gallery",
+    "tracking",
+    "plugins",
+    "lock",
+    "shards",
+    "table",
+)
+"""The settings of `aggregate` that change no number of the report."""
 PLAIN_TEXT = re.compile(r"(?!(null|true|false|inf|nan)$)[a-z][\w.:/-]*", re.ASCII | re.IGNORECASE)
 """A value that Hydra's grammar reads as text without quotes."""
 

@@ -125,4 +125,15 @@ def test_methods_are_compared_on_the_images_that_both_have():
         row["other_aucs"] = [build_row(x, 0.2)["auc"] for x in (0.6, 0.8)]
     moxi, gradcam = unseen_maskings.build_table(results, "").rows
     assert moxi[:4] == ["moxi_robust", "2", "10", "0.700"]
-    assert gradcam == ["gradcam", "1", "10", "0.700", "0.600", "0.800", "+0.200", "+0.050"]
+    assert gradcam == [
+        "gradcam",
+        "1",
+        "10",
+        "0.700",
+        "0.600",
+        "0.800",
+        "+0.200",
+        "+0.100",
+        "+0.000",
+        "+0.050",
+    ]

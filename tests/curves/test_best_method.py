@@ -74,16 +74,16 @@ def test_insignificant_lead_is_reported_as_a_tie(tmp_path):
     assert "cannot be told apart from" in html and html.count("<td><u>") == 1
 
 
-@pytest.mark.parametrize(("lead", "shown"), [(0.06, "17"), (0.001, "-")])
+@pytest.mark.parametrize(("lead", "shown"), [(0.06, "26"), (0.001, "-")])
 def test_more_images_are_conditional_and_never_a_large_multiple_of_those_seen(
     tmp_path, lead, shown
 ):
-    """With a standard deviation of 0.107, the leads need about 25 and 90,000 images in all."""
+    """With a standard deviation of 0.107, the leads need about 34 and 120,000 images in all."""
     aucs = 0.5 + lead + np.tile([0.1, -0.1], 4)
     run = write_run(tmp_path, {"a": list(aucs), "b": [0.5] * 8})
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
     (stored,) = study.extra_files["comparisons"]["more_images"].to_pylist()
-    assert 8 + stored == pytest.approx((2.8 * aucs.std(ddof=1) / lead) ** 2, rel=0.2)
+    assert 8 + stored == pytest.approx((2.8 * aucs.std(ddof=1) / lead) ** 2 * 4 / 3, rel=0.3)
     sentence = f"If the true lead is this large, about {shown} more images should settle it."
     for text in (study.document.texts["verdict/insertion AUC"], study.build_section(0).html):
         assert (sentence in text) == ("should settle it" in text) == (shown != "-")

@@ -54,7 +54,9 @@ def test_an_advantage_in_one_third_is_found_with_corrected_intervals(tmp_path):
     thirds_Gn = (MINE_N - THEIRS_N)[CONFIDENCE_N.argsort()].reshape(3, -1)
     for row, difference_n in zip(groups, thirds_Gn, strict=True):
         assert (row["n"], row["difference"]) == (40, pytest.approx(difference_n.mean()))
-        low, high = stats.ttest_1samp(difference_n, 0).confidence_interval(1 - 0.05 / 6)
+        mean, spread = difference_n.mean(), np.sqrt(1 + 10 / 40)  # This allows for outliers.
+        widened_n = mean + spread * (difference_n - mean)
+        low, high = stats.ttest_1samp(widened_n, 0).confidence_interval(1 - 0.05 / 6)
         # The correction for skewness widens only one side.
         assert row["difference_low"] <= low + 1e-9
         assert row["difference_high"] >= high - 1e-9

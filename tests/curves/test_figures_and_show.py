@@ -1,5 +1,7 @@
 """`figures` draws mean curves for a paper, and `show` draws the orders of one image."""
 
+from pathlib import Path
+
 import numpy as np
 import pytest
 from PIL import Image
@@ -133,3 +135,16 @@ def test_show_rejects_a_missing_or_ambiguous_image(run, overrides, message):
 def test_shard_selects_among_images_with_the_same_key(run, capsys):
     call_job(show, f"out={run.out}", "key=b", "shard=t.tar")
     assert capsys.readouterr().out.strip().endswith("shown/b.png")
+
+
+def test_one_grid_holds_all_models_and_says_which_prediction_is_wrong(run):
+    (stored, *_) = run.read_all_metadata()
+    wrong = {"model": "other", "prediction": 0, "target": 0}
+    rows = [make_curve_row("a", "second", **wrong)]
+    write_parts(run.out, (rows, make_provenance("second", dataset=stored["config"]["dataset"])))
+    assert run_job_inline("aggregate", f"out={run.out}", "gallery=0", "resamples=2") == 0
+    arguments = ("keys=[a]", "formats=[svg]", "quantities=[log_odds]", "only=[moxi]")
+    assert run_job_inline("figures", f"out={run.out}", *arguments) == 0
+    both, right = (Path(run.path("figures", f"{x}insertion_grid.svg")) for x in ("", "timm_"))
+    assert ">timm<" in both.read_text() and ">other<" in both.read_text()
+    assert both.read_text().count("wrong, the label is") == 1 and "wrong" not in right.read_text()

@@ -257,19 +257,19 @@ def test_the_lead_under_maskings_mentions_unbeaten_controls(tmp_path, flat, is_w
     assert ("but does not significantly beat all controls" in text) == is_weak
 
 
-@pytest.mark.parametrize(("flat", "n_stars"), [((0.1, 0.1), 1), ((0.95, 0.55), 0)])
-def test_a_swept_setting_must_beat_the_controls_for_a_star(tmp_path, flat, n_stars):
+@pytest.mark.parametrize(("flat", "shown"), [((0.1, 0.1), "0.700*"), ((0.95, 0.55), "(0.700)*")])
+def test_a_swept_setting_has_the_marks_of_the_main_table(tmp_path, flat, shown):
     cells = [CellRecord({"methods.x.mode": x}, {"x": x, "flat": "flat"}) for x in ("ours", "other")]
     summary = summarize(tmp_path, make_parts_with_control(flat), cells=cells)
     table = build_sweep_table(match_scores_to_cells(cells, summary.cell_scores))
-    assert str(table.rows).count("*") == n_stars
-    assert "if it beats all controls" in table.title
+    assert table.rows[0][1] == summary.document.tables["results"].rows[0][1]
+    assert table.rows[0][1].startswith(f"{shown} ")
 
 
-def test_a_weak_cell_covers_all_seeds_and_both_objectives_without_a_curve(tmp_path):
+def test_only_the_order_that_the_main_table_shows_has_marks_without_a_curve(tmp_path):
     values = {"ours": (0.7, 0.7), "flat": (0.95, 0.55), "random_0": (0, 0), "random_1": (0, 0)}
     parts = make_parts(values, "", ("insertion", "deletion"))
     for _, metadata in parts:
         metadata["config"]["judge"] = {"_target_": "pixel_quorum.attribution.metrics.boxes.Boxes"}
     scores = summarize(tmp_path, parts).cell_scores
-    assert [score.is_weak for score in scores] == [True] * 8
+    assert {x.shown.value for x in scores if x.fingerprint == "ours"} == {"(0.700)", "0.300"}

@@ -2,7 +2,6 @@
 
 import re
 import shutil
-import subprocess
 from pathlib import Path
 from statistics import fmean, stdev
 
@@ -18,6 +17,7 @@ from pixel_quorum.runtime import tracking
 from pixel_quorum.runtime.config.sweeps import parse_sweep
 from tests.support import pets
 from tests.support.commands import choose_one_metric, run_job_inline
+from tests.support.latex import NEEDS_LATEX, check_latex_files
 
 pytestmark = pytest.mark.thorough
 
@@ -66,9 +66,8 @@ def test_one_report_has_all_checkpoints_and_names_the_failed_cell(capsys, monkey
     assert len(numbered) == 4 and ">Files of the cells<" in page
     for row in numbered:
         weights = row["cells"]
-        (model,) = {x["model"] for x in rows if x["sweep.model.weights"] == weights}
         latex = Path(f"out/tables/{row['file']}.tex").read_text().replace("\\_", "_")
-        assert f"Results for {model}," in latex and row["cells"] in latex
+        assert f"Results for network ({weights})," in latex
 
 
 def test_a_resumed_search_reports_its_earlier_trials_too():
@@ -174,7 +173,7 @@ def test_each_metric_has_its_own_table_of_cells(capsys):
     assert run_sweep(*settings, "metrics=[sparseness,regions]", "players.grid=2,4") == 0
     output = capsys.readouterr().out
     assert output.count("Methods by cells") == 1 and "forward" not in output
-    assert "| regions/gradcam insertion AUC |" in Path("out/tables/sweep.md").read_text()
+    assert ",regions/gradcam insertion AUC," in Path("out/tables/sweep.csv").read_text()
     text = Path("out/tables/cells.txt").read_text()
     assert "sparseness" in text and "insertion" not in text and text.count("MoXI") == 2
     objectives = {row["objective"] for row in parse_csv(Path("out/tables/cells.csv").read_text())}
@@ -228,26 +227,21 @@ def test_two_slices_of_one_sample_share_no_image(seed):
     assert list(map(len, keys)) == [3, 3, 3, 9] and set().union(*parts) == whole
 
 
-@pytest.mark.skipif(not shutil.which("pdflatex"), reason="LaTeX is not installed.")
-def test_all_tables_of_a_sweep_compile_and_fit_the_page_and_its_plots_are_drawn():
+@NEEDS_LATEX
+def test_all_tables_of_an_ablation_in_eight_cells_fit_the_page_and_its_plots_are_drawn():
     Path("faulty.py").write_text(FAULTY_METHODS)
     settings = ["model.weights=a.pth,b.pth", "methods=[faulty.py:blank,gradcam,moxi_fast,random_0]"]
-    assert run_sweep(*settings, "methods.blank.gain=1,-1,0.5", "metrics=[regions,sparseness]") == 0
-    stems = {path.stem for path in Path("out/tables").glob("*.tex")}
-    papers = {"results", "cells", "cells_sparseness", "agreement", "agreement_2"}
-    assert stems > papers
-    start = (
-        r"\documentclass[twocolumn]{article}\usepackage{booktabs}\setlength{\textwidth}{6.75in}"
-        r"\begin{document}"
+    assert (
+        run_sweep(*settings, "methods.blank.gain=1,-1,0.5,2", "metrics=[regions,sparseness]") == 0
     )
-    for chosen in (stems, papers):
-        inputs = "".join(rf"\input{{out/tables/{stem}}}\clearpage" for stem in sorted(chosen))
-        Path("paper.tex").write_text(start + inputs + r"\end{document}")
-        subprocess.run(["pdflatex", "-interaction=nonstopmode", "paper.tex"], check=True)
-    assert "Overfull" not in Path("paper.log").read_text(errors="replace")
+    stems = {path.stem for path in Path("out/tables").glob("*.tex")}
+    assert stems > {"results_2", "cells", "cells_sparseness", "agreement", "sweep"}
+    check_latex_files("out")
 
     page = Path("out/report/index.html").read_text()
     assert all(f'id="{x}-title"' in page for x in ("parameters", "costs", "agreement"))
     assert run_job_inline("figures", "out=out", "formats=[svg]") == 0
     assert len(list(Path("out/figures").glob("sweep*gain*.svg"))) == 2
+    hashes = {row["model"].partition("@")[2][:4] for row in read_values()}
+    assert all(x in Path("out/figures/heatmap_grid.svg").read_text() for x in hashes)
     assert "seconds per image" in Path("out/figures/cost_2.svg").read_text()

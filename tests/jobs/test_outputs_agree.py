@@ -18,6 +18,7 @@ from pixel_quorum.core.system.csv_text import parse_csv
 from tests.jobs.tables import outputs, parsers
 from tests.support import paper
 from tests.support.commands import DEFAULT_METRICS
+from tests.support.latex import NEEDS_LATEX, check_latex_files
 from tests.support.wandb_files import read_wandb_runs
 
 pytestmark = pytest.mark.thorough
@@ -109,6 +110,69 @@ def test_each_mean_of_a_sweep_has_one_value_and_each_cell_one_name(project):
             assert all(f"{mean:.3f}" in table.rows[row][column] for table in (printed, page))
     files = parse_csv((out / "tables/files.csv").read_text())
     assert [x["cells"] for x in files if x["file"].startswith("results")] == ["grid=3", "grid=2"]
+
+
+def read_marked_means(rows) -> set[tuple[str, str | None]]:
+    """Return each mean of some rows, with its interval and its mark, whatever the format."""
+    signs = {"*": "best", parsers.BOLD: "best", "~": "tie", parsers.UNDERLINED: "tie"}
+    return {
+        (" ".join(mean.groups()), next((x for sign, x in signs.items() if sign in cell), None))
+        for row in rows
+        for cell in map(str, row)
+        if (mean := re.search(r"(\d\.\d+)\D*(±\d\.\d+)", cell))
+    }
+
+
+def test_no_mark_and_no_verdict_of_a_sweep_contradicts_another(project):
+    out, text = project[0] / "sweep", project[1]["sweep"]
+    page = (out / "report/index.html").read_text()
+    shown = {"terminal": parsers.parse_text(text)[0].rows}
+    ranked = (x for x in parsers.parse_html(page) if not any("top-1" in y for y in x.headings))
+    shown["page"] = [row for table in ranked for row in table.rows]
+    for stem in ("results", "results_2", "cells", "cells_imputed", "sweep"):
+        files = {x: (out / f"tables/{stem}.{x}").read_text() for x in ("txt", "md", "tex")}
+        shown[f"{stem}.txt"] = [re.split("  +", line) for line in files["txt"].splitlines()]
+        shown[f"{stem}.md"] = parsers.parse_markdown(files["md"]).rows
+        shown[f"{stem}.tex"] = parsers.parse_latex(files["tex"]).rows
+    logged = outputs.read_wandb_tables(out)
+    shown |= {x: logged[f"{x}/table"]["data"] for x in ("results", "results_2", "cells_imputed")}
+    expected = read_marked_means([*shown["results.txt"], *shown["results_2.txt"]])
+    assert {mark for _, mark in expected} == {"best", "tie", None}
+    for name, rows in shown.items():
+        assert read_marked_means(rows) and read_marked_means(rows) <= expected, name
+
+    verdicts = {"best": "not told apart", "tie": "not told apart", "": "worse"}
+    comparisons = pq.read_table(out / "comparisons.parquet").to_pylist()
+    sentences = [page, " ".join(map(str, read_logged(out).values()))]
+    for stem, players in (("results", "grid3"), ("results_2", "grid2")):
+        records = parse_csv((out / f"tables/{stem}.csv").read_text())
+        for objective in ("insertion", "deletion"):
+            (name,) = (x for x in records[0] if re.fullmatch(f"{objective} imputed.*/mark", x))
+            best = [x["shown_name"] for x in records if x[name] == "best"]
+            own = [x for x in comparisons if (x["players"], x["objective"]) == (players, objective)]
+            rivals = sorted(verdicts[x[name]] for x in records if x["shown_name"] != best[0])
+            assert sorted(x["verdict"] for x in own) == rivals
+            start = re.escape(f"{objective} AUC, imputed patches (grid={players[-1]}): ")
+            for output in sentences:
+                (claim,) = set(re.findall(start + r"([^.]*)\.", output))
+                assert claim.startswith(tuple(best))
+                if len(best) == 1:
+                    tied = claim.partition("cannot be told apart from")[2]
+                    assert all((x["shown_name"] in tied) == (x[name] == "tie") for x in records)
+    assert page.index("Result of the sweep") < page.index("<table")
+
+
+@NEEDS_LATEX
+def test_every_table_of_a_default_run_and_of_a_sweep_fits_the_page(project):
+    check_latex_files(project[0] / "run", project[0] / "sweep")
+
+
+def test_the_page_of_a_sweep_names_each_method_once_and_each_configuration_differently(project):
+    page = (project[0] / "sweep/report/index.html").read_text()
+    headings = re.findall("<h2>How the rows were computed(.*?)</h2>", page)
+    assert len(set(headings)) == len(headings) > 1 and all("grid=" in x for x in headings)
+    (methods, *_) = re.findall(r"We evaluated (.*?) on 8 images", page)
+    assert len(re.split(", | and ", methods)) == 4
 
 
 def test_a_heatmap_that_the_swept_masking_cannot_change_has_one_row(project):

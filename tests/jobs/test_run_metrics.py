@@ -2,7 +2,6 @@
 
 import re
 import shutil
-import subprocess
 from collections import Counter
 from contextlib import chdir, redirect_stdout
 from io import StringIO
@@ -21,6 +20,7 @@ from pixel_quorum.inference.masking.donors import Donors
 from pixel_quorum.jobs import check, plan, run, verify
 from tests.support import pets
 from tests.support.commands import run_job_inline
+from tests.support.latex import NEEDS_LATEX, check_latex_files
 from tests.support.wandb_files import read_wandb_runs
 
 pytestmark = pytest.mark.thorough
@@ -188,11 +188,9 @@ def test_all_outputs_have_the_table(first_run):
     assert "results/table" in " ".join(logged) and "results/protocol" in logged
 
 
-@pytest.mark.skipif(not shutil.which("pdflatex"), reason="LaTeX is not installed.")
+@NEEDS_LATEX
 def test_the_latex_compiles(project):
-    start = r"\documentclass{article}\usepackage{booktabs}\begin{document}"
-    Path("paper.tex").write_text(start + r"\input{out/tables/results}\end{document}")
-    subprocess.run(["pdflatex", "-interaction=nonstopmode", "paper.tex"], check=True)
+    check_latex_files("out")
 
 
 def test_further_maskings_apply_only_to_curves_and_are_not_marked_as_optimised(project):

@@ -79,7 +79,7 @@ def test_the_results_are_logged_offline_by_default(output):
 
 def test_the_table_for_a_paper_has_a_caption_arrows_bold_values_and_the_whole_cost(output):
     latex = Path("out/tables/results.tex").read_text()
-    assert r"\caption{Results for network@" in latex
+    assert r"\caption{Results for network, " in latex
     assert "explaining the predicted class, on 6 images of pets. Means of 6 images" in latex
     assert r"$\uparrow$" in latex and r"$\downarrow$" in latex
     first_row = latex.partition("\\midrule\n")[2].splitlines()[0]

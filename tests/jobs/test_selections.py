@@ -58,8 +58,8 @@ def test_renaming_keeps_the_table_and_pooling_is_said(capsys):
     assert open_reported_rows("out", CURVES).count_rows() == 4 * 2  # `figures` draws these.
 
     run_job_inline("aggregate", *QUICK, "display_names.saliency=Ours", "rows=current")
-    pooling = "2 selections: a random sample (seed 1) of 4 images; the first 3 images; rows=last"
-    assert pooling in capsys.readouterr().out and pooling in read_caption()
+    pooling = "2 selections: a random sample (seed 1) of 4 images; the first 3 images"
+    assert f"{pooling}; rows=last" in capsys.readouterr().out and f"{pooling})" in read_caption()
     with pytest.warns(UserWarning, match=re.escape(pooling)):
         load_comparison("out")
     run_job_inline("reevaluate", "promote=true", "baseline=main", "out=out", "plugins=[tests]")

@@ -12,6 +12,7 @@ import pytest
 from filelock import FileLock
 
 import pixel_quorum
+from pixel_quorum.analysis.statistics import means
 from pixel_quorum.curves.analysis import row_values
 from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
@@ -21,9 +22,14 @@ def get_archive_path(commit: str) -> Path:
     return ROOT / "tests" / "fixtures" / f"release_{commit}.tar.xz"
 
 
+@contextmanager
 def use_released_draws():
-    """Resample by the images' full names as the releases did, so that intervals can be compared."""
-    return patch.object(row_values, "_number_repeated_keys", iter)
+    """Compute intervals as the releases did: by the images' full names, without an unseen tail."""
+    with (
+        patch.object(row_values, "_number_repeated_keys", iter),
+        patch.object(means, "TAIL_REACH", 0),
+    ):
+        yield
 
 
 @contextmanager

@@ -88,8 +88,7 @@ class TableBlock(Block):
     `<name>/legend`. A table of nothing but records is logged under the block's name.
 
     Attributes:
-        n_label_columns: If it is set, the terminal continues a wide table below itself, and repeats
-            this many columns.
+        may_continue: Whether the terminal continues a wide table below itself.
         plot: How W&B draws the records. `matrix` needs the columns `Actual`, `Predicted` and
             `nPredictions`, `bars` a name and a value, and `lines` x, y and the name of the line.
         named_columns: The columns of the records that a private tracker does not get. It gets no
@@ -100,7 +99,7 @@ class TableBlock(Block):
     table: Table
     outputs: Output
     _: KW_ONLY
-    n_label_columns: int = 0
+    may_continue: bool = False
     plot: Literal["", "matrix", "bars", "lines"] = ""
     named_columns: Collection[str] = ()
 
@@ -112,8 +111,7 @@ class TableBlock(Block):
     def to_text(self) -> str:
         """Lay out the block for the terminal, below its heading or else its title."""
         table = replace(self.table, title=self.heading or self.table.title)
-        n_labels = self.n_label_columns
-        body = format_wide_table(table, n_labels) if n_labels else table.to_text()
+        body = format_wide_table(table) if self.may_continue else table.to_text()
         title = "" if self.table.title == table.title else self.table.title
         return "\n".join([body, *map(wrap_text, filter(None, [title, table.note]))])
 

@@ -101,7 +101,9 @@ def _draw_grid(figure: Figure | SubFigure, grid: Grid, width_inches: float) -> f
     entries, heights, n_lines = [], [], 0.0
     for index, (row_axes, row) in enumerate(zip(all_axes, grid.rows, strict=True)):
         titles = [cell.title if cell else "" for cell in row]
-        titles = titles if index else grid.column_titles or titles
+        if grid.column_titles and not index:
+            pairs = zip_longest(grid.column_titles, titles, fillvalue="")
+            titles = ["\n".join(filter(None, pair)) for pair in pairs]
         titles = [_wrap(title, side_inches, font_size) for title in titles]
         for axes, cell, title in zip_longest(row_axes, row, titles):
             entries += _draw_cell(axes, cell, font_size, has_legend=not grid.shares_legend)

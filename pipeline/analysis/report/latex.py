@@ -5,7 +5,9 @@ such as Chinese. Their characters stay as they are, so that a document that can 
 any other document, the table defines a substitute for each of them.
 """
 
+import re
 import unicodedata
+from collections.abc import Sequence
 
 GREEK_COMMANDS = (
     "alpha beta gamma delta varepsilon zeta eta theta iota kappa lambda mu nu xi pi rho varsigma "
@@ -32,8 +34,8 @@ ESCAPES = {
     "<": r"\textless{}",
     ">": r"\textgreater{}",
     "|": r"\textbar{}",
-    "†": r"$^\dagger$",
-    "‡": r"$^\ddagger$",
+    "†": r"$\dagger$",
+    "‡": r"$\ddagger$",
     "\N{MINUS SIGN}": "$-$",
     "\N{OGONEK}": r"\UseTextAccent{T1}{\k}{}",
     "\N{EN DASH}": "--",
@@ -48,6 +50,8 @@ ESCAPES = {
     },
 }
 SCRIPT_COMMANDS = {"<sub>": r"\textsubscript", "<super>": r"\textsuperscript"}
+SCRIPT_SIZE = r"\fontsize{7}{7}\selectfont "
+"""Many publishers refuse smaller type."""
 SUBSTITUTES_COMMENT = "% These substitutes appear only if pdfLaTeX has no font for a character."
 
 
@@ -61,15 +65,19 @@ def define_substitutes(escaped: str) -> list[str]:
     lines = [
         rf"\expandafter\providecommand\csname u8:\detokenize{{{character}}}\endcsname"
         f"{{{_substitute(character)}}}"
-        for character in sorted(set(filter(_may_lack_font, escaped)))
+        for character in sorted(set(filter(may_lack_font, escaped)))
     ]
     return [SUBSTITUTES_COMMENT, *lines] if lines else []
 
 
-def format_caption(text: str) -> str:
-    """Return a `caption` command, whose entry in a list of tables needs no defined substitutes."""
-    escaped = escape_latex(" ".join(text.split()))
-    entry = "".join(_substitute(x) if _may_lack_font(x) else x for x in escaped)
+def format_caption(words: Sequence[Sequence[str]]) -> str:
+    """Return a `caption` command, given each word as the parts between which a line may end.
+
+    Its entry in a list of tables needs no defined substitutes.
+    """
+    escaped = " ".join(r"\allowbreak{}".join(map(escape_latex, word)) for word in words)
+    escaped = re.sub(r'(?<![^ (])"([^"]*)"', r"``\1''", escaped)
+    entry = "".join(_substitute(x) if may_lack_font(x) else x for x in escaped)
     return r"\caption" + f"[{{{entry}}}]" * (entry != escaped) + f"{{{escaped}}}"
 
 
@@ -80,20 +88,26 @@ def _escape_character(character: str) -> str:
         return " "
     base, *marks = unicodedata.normalize("NFKD", character)
     if command := SCRIPT_COMMANDS.get(unicodedata.decomposition(character).partition(" ")[0]):
-        return f"{command}{{{escape_latex(''.join([base, *marks]))}}}"
+        return f"{command}{{{SCRIPT_SIZE}{escape_latex(''.join([base, *marks]))}}}"
     if marks == ["\N{COMBINING OGONEK}"]:
         return rf"\UseTextAccent{{T1}}{{\k}}{{{base}}}"
     is_greek = unicodedata.name(base, "").startswith("GREEK")
     return ESCAPES.get(base, character) if is_greek else character
 
 
-def _may_lack_font(character: str) -> bool:
+def may_lack_font(character: str) -> bool:
+    """Check whether pdfLaTeX may need a substitute for a character that it gets unescaped."""
     return character > "\N{LATIN SMALL LETTER Y WITH DIAERESIS}"
 
 
-def _substitute(character: str) -> str:
+def spell_substitute(character: str) -> str:
     """Return a character without its accents if that is ASCII, and otherwise its code point."""
     plain = "".join(
         x for x in unicodedata.normalize("NFKD", character) if not unicodedata.combining(x)
     )
-    return escape_latex(plain) if plain.isascii() else f"{{[U+{ord(character):04X}]}}"
+    return plain if plain.isascii() else f"[U+{ord(character):04X}]"
+
+
+def _substitute(character: str) -> str:
+    text = escape_latex(spell_substitute(character))
+    return f"{{{text}}}" if text.startswith("[") else text

@@ -3,7 +3,7 @@
 import json
 import re
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 from pathlib import PurePosixPath
 from typing import Any
@@ -39,7 +39,8 @@ def collect_provenance(
     Returns:
         A dictionary with the "commands" that reproduce the report, the "stored_inputs" that they
         read, the "files" to show as (name, title, text), and the distinct "configurations" of the
-        result files. A configuration has "facts" as (name, value) pairs, and its "config" as JSON.
+        result files. A configuration has a "name", "facts" as (name, value) pairs, and its "config"
+        as JSON.
     """
     stored_settings = keep_distinct_settings(
         stored for run in runs for stored in run.read_stored_settings()
@@ -60,8 +61,45 @@ def collect_provenance(
             for name, title, text in files
             if text
         ],
-        "configurations": list(map(_describe_configuration, stored_settings)),
+        "configurations": [
+            _describe_configuration(stored) | {"name": name}
+            for stored, name in zip(
+                stored_settings, _name_configurations(stored_settings), strict=True
+            )
+        ],
     }
+
+
+def _name_configurations(configurations: Sequence[StoredSettings]) -> list[str]:
+    """Name each configuration by the first settings that tell it from others, or else a number."""
+    settings = [
+        dict(_iter_settings(redact_secrets(select_row_settings(stored.command_settings))))
+        for stored in configurations
+    ]
+    names: list[tuple[str, ...]] = [() for _ in settings]
+    keys = dict.fromkeys(key for own in settings for key in own)
+    for key in sorted(keys, key=lambda key: (key.startswith("curve_masking"), key.count("."))):
+        values = [(f"{key}={own[key]}",) if key in own else () for own in settings]
+        longer = [name + value for name, value in zip(names, values, strict=True)]
+        if len(set(longer)) > len(set(names)):
+            names = longer
+    return [
+        ", ".join([*name, *[f"part {number}"] * (names.count(name) > 1)])
+        for number, name in enumerate(names, start=1)
+    ]
+
+
+def _iter_settings(node: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, object]]:
+    """Yield each setting by its dotted name. A component stands for its class, or its entries."""
+    for name, value in node.items():
+        if name in ("methods", "metrics") and not prefix and isinstance(value, Mapping):
+            yield name, f"[{','.join(value)}]"
+        if name == "_target_":
+            yield prefix.removesuffix("."), str(value).rpartition(".")[2]
+        elif isinstance(value, Mapping):
+            yield from _iter_settings(value, f"{prefix}{name}.")
+        else:
+            yield f"{prefix}{name}", value
 
 
 def _describe_configuration(stored: StoredSettings) -> dict[str, Any]:

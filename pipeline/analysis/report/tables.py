@@ -2,24 +2,18 @@
 
 import math
 import textwrap
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import zip_longest
 from typing import Any
 
 from ...core.system.csv_text import format_csv
 from ...core.system.markdown_text import escape_markdown
-from .latex import define_substitutes, escape_latex, format_caption
+from .latex_tables import Column, format_latex_table
 
 Record = dict[str, str | float | None]
 """One row of a file for programs, by the names of its columns."""
 MAX_DECIMALS = 6
-ARTICLE_WIDTH_POINTS = 345
-"""The width of the text in LaTeX's `article`. A wider table has its intervals below the means."""
-SHRINK_TO_FIT = (
-    r"\providecommand{\resizebox}[3]{#3}% With graphicx, a table that is too wide shrinks.",
-    r"\resizebox{\ifdim\width>\linewidth\linewidth\else\width\fi}{!}{%",
-)
 TEXT_WIDTH = 100
 
 
@@ -123,8 +117,9 @@ def format_text_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> 
     )
 
 
-def format_wide_table(table: Table, n_label_columns: int = 1) -> str:
+def format_wide_table(table: Table) -> str:
     """Lay out a table under its title, and continue below with the columns that do not fit."""
+    n_label_columns = table.n_label_columns
 
     def format_columns(columns: Sequence[int]) -> str:
         shown = [*range(n_label_columns), *columns]
@@ -167,7 +162,9 @@ class Table:
         bold_cells: The (row, column) of the cells that Markdown and LaTeX set in bold.
         for_paper: Another layout of the same results, which Markdown and LaTeX use instead.
         underlined_cells: The cells that Markdown and LaTeX underline.
-        is_wide: Whether LaTeX sets the table in small type, across both columns of a page.
+        n_label_columns: The number of columns that name a row. Each part of a split table has them.
+        nested_heads: For LaTeX, the parts of each heading. Neighbours share equal first parts.
+        label: The key by which a LaTeX document refers to the table.
         ruled_rows: The rows above which LaTeX draws a rule.
         subject: A sentence on the model and the data, with which Markdown and LaTeX begin the
             caption.
@@ -181,7 +178,9 @@ class Table:
     bold_cells: Collection[tuple[int, int]] = ()
     for_paper: Table | None = None
     underlined_cells: Collection[tuple[int, int]] = ()
-    is_wide: bool = False
+    n_label_columns: int = 1
+    nested_heads: Sequence[Sequence[str]] = ()
+    label: str = ""
     ruled_rows: Collection[int] = ()
     subject: str = ""
     note: str = ""
@@ -212,7 +211,7 @@ class Table:
     def to_markdown(self) -> str:
         """Return the table in GitHub's Markdown, below its title in bold."""
         heads = list(map(escape_markdown, self.heads))
-        marked = self._mark_up_rows(escape_markdown, "**{}**", "<ins>{}</ins>")
+        marked = self._mark_up_rows()
         lines = [
             " | ".join(cells).replace("\n", " ") for cells in [heads, ["---"] * len(heads), *marked]
         ]
@@ -221,37 +220,27 @@ class Table:
         return f"**{escape_markdown(self.title)}**\n\n{body}" if self.title else body
 
     def to_latex(self) -> str:
-        """Return a LaTeX `table` environment, which needs the booktabs package."""
-        alignment = "l" + "c" * (len(self.heads) - 1)
-        text = self.title
-        if self.note:
-            text = f"{text.removesuffix('.')}. {self.note}" if text else self.note
-        caption = [format_caption(text)] if text else []
-        environment = "table*" if self.is_wide else "table"
-        rows = self._mark_up_rows(escape_latex, r"\textbf{{{}}}", r"\underline{{{}}}")
-        may_overflow = self.is_wide and _estimate_width(self) > ARTICLE_WIDTH_POINTS
-        if may_overflow:
-            rows = [[cell.replace(r" $\pm$", "\n" r"$\pm$") for cell in row] for row in rows]
-        lines = [
-            r"\centering",
-            *([r"\footnotesize\setlength{\tabcolsep}{2pt}"] if self.is_wide else []),
-            *caption,
-            *([r"\smallskip"] if caption and self.is_wide else []),
-            *SHRINK_TO_FIT * may_overflow,
-            rf"\begin{{tabular}}{{{alignment}}}",
-            r"\toprule",
-            _format_latex_row(list(map(escape_latex, self.heads))),
-            r"\midrule",
-            *(
-                "\\midrule\n" * (number in self.ruled_rows) + _format_latex_row(row)
-                for number, row in enumerate(rows)
-            ),
-            r"\bottomrule",
-            r"\end{tabular}" + "}" * may_overflow,
-            rf"\end{{{environment}}}",
+        """Return the table in as many parts as the page of a paper needs."""
+        commands = dict.fromkeys(self.underlined_cells, r"\underline")
+        commands |= dict.fromkeys(self.bold_cells, r"\textbf")
+        columns = [
+            Column(
+                heads=heads,
+                cells=[str(row[j]) for row in self.rows],
+                commands=[commands.get((i, j), "") for i in range(len(self.rows))],
+            )
+            for j, heads in enumerate(self.nested_heads or [[x] for x in self.heads or [""]])
         ]
-        body = "\n".join(lines) + "\n"
-        return "\n".join([rf"\begin{{{environment}}}", *define_substitutes(body), body])
+        caption = self.title
+        if self.note:
+            caption = f"{caption.removesuffix('.')}. {self.note}" if caption else self.note
+        return format_latex_table(
+            columns,
+            caption,
+            label=self.label,
+            n_label_columns=self.n_label_columns,
+            ruled_rows=self.ruled_rows,
+        )
 
     def to_all_formats(self) -> dict[str, str]:
         """Return the content of the table's file for each extension: txt, csv, md and tex."""
@@ -264,30 +253,15 @@ class Table:
             "tex": paper.to_latex(),
         }
 
-    def _mark_up_rows(
-        self, escape: Callable[[str], str], bold_format: str, underlined_format: str
-    ) -> list[list[str]]:
-        """Escape all cells, and put the first line of each marked cell into a format string."""
-        formats = dict.fromkeys(self.underlined_cells, underlined_format)
-        formats |= dict.fromkeys(self.bold_cells, bold_format)
+    def _mark_up_rows(self) -> list[list[str]]:
+        """Escape all cells for Markdown, and mark the first line of bold and underlined cells."""
+        formats = dict.fromkeys(self.underlined_cells, "<ins>{}</ins>")
+        formats |= dict.fromkeys(self.bold_cells, "**{}**")
 
         def mark_up(cell: str, position: tuple[int, int]) -> str:
-            first, *others = map(escape, cell.split("\n"))
+            first, *others = map(escape_markdown, cell.split("\n"))
             return "\n".join([formats.get(position, "{}").format(first), *others])
 
         return [
             [mark_up(cell, (i, j)) for j, cell in enumerate(row)] for i, row in enumerate(self.rows)
         ]
-
-
-def _estimate_width(table: Table) -> float:
-    """Return the width in points of a table in small type, whose digits are 4.25 points wide."""
-    columns = zip(table.heads, *table.rows, strict=True)
-    return sum(4 + 4.25 * max(map(len, "\n".join(column).split("\n"))) for column in columns)
-
-
-def _format_latex_row(cells: Sequence[str]) -> str:
-    """Join escaped cells into a row of a LaTeX `tabular` environment for each of their lines."""
-    lines = [" & ".join(line) + r" \\" for line in _split_lines(cells)]
-    # The end of the previous row would take a leading bracket or star for its own argument.
-    return "\n".join("{}" + line if line.startswith(("[", "*")) else line for line in lines)

@@ -26,6 +26,10 @@ correction (J. R. Statist. Soc. B 1992), where g is the skewness:
 On each side, the interval is the wider of the plain and the corrected interval. The correction goes
 too far for a large t, so its p value is limited to `MAX_P_VALUE_INFLATION` times the plain p value.
 
+Outliers. Two methods often differ greatly on a few images. A sample that misses these images is
+shifted, and shows neither their spread nor their skewness. `estimate_difference` therefore
+multiplies the variance by 1 + `OUTLIER_ALLOWANCE` / G', but at most as for `SMALL_SAMPLE` images.
+
 Several methods. A method is the best if it differs significantly from each other method. Otherwise
 each pair must be significant after Holm's correction for the number of pairs (Scand. J. Statist.
 1979).
@@ -57,6 +61,9 @@ MAX_P_VALUE_INFLATION = 150.0
 With this limit, eight images that all differ by two or three standard deviations are significant.
 A lower limit would call equal methods with very skewed differences different more often.
 """
+OUTLIER_ALLOWANCE = 10
+"""The variance that an unseen image adds, as a number of ordinary images."""
+SMALL_SAMPLE = 30
 EPSILON = 1e-9
 """The tolerance for rounding errors."""
 
@@ -89,6 +96,7 @@ class Estimate:
         skewness: The estimated skewness of the cluster sums.
         within: The bounds of the values. Intervals are clipped to them, because Student's t does
             not respect bounds.
+        allows_outliers: Whether its tests and intervals allow for an outlier that it has missed.
     """
 
     mean: float
@@ -101,6 +109,13 @@ class Estimate:
     effective_clusters: float = math.nan
     skewness: float = 0.0
     within: Range = UNBOUNDED
+    allows_outliers: bool = False
+
+    @property
+    def test_error(self) -> float:
+        """The standard error that its tests and intervals use."""
+        allowance = OUTLIER_ALLOWANCE / max(SMALL_SAMPLE, self.effective_clusters)
+        return self.error * math.sqrt(1 + allowance * self.allows_outliers)
 
     def compute_p_value(self, claim: float = 0.0) -> float:
         """Return the two-sided p value of the hypothesis that the true mean is `claim`.
@@ -112,7 +127,7 @@ class Estimate:
             return 1.0
         if self.error == 0:
             return 0.0
-        t = (self.mean - claim) / self.error
+        t = (self.mean - claim) / self.test_error
         corrected_t = self._apply_hall_correction(t)
         # The correction may only increase the p value. If it flips the sign, t counts as 0.
         corrected_size = max(0.0, math.copysign(corrected_t, t * corrected_t))
@@ -129,8 +144,8 @@ class Estimate:
         max_t = float(special.stdtrit(df, 1 - (1 - confidence) / 2 / MAX_P_VALUE_INFLATION))
         upper_t = min(max(plain_t, self._invert_hall_correction(plain_t)), max_t)
         lower_t = max(min(-plain_t, self._invert_hall_correction(-plain_t)), -max_t)
-        low = self.mean - upper_t * self.error
-        high = self.mean - lower_t * self.error
+        low = self.mean - upper_t * self.test_error
+        high = self.mean - lower_t * self.test_error
         return max(low, self.within[0]), min(high, self.within[1])
 
     @property
@@ -236,6 +251,19 @@ def estimate_mean(
     return replace(estimate, low=low, high=high)
 
 
+def estimate_difference(
+    difference_n: np.ndarray,
+    cluster_n: np.ndarray | None = None,
+    *,
+    confidence: float = 0.95,
+    within: Range = UNBOUNDED,
+) -> Estimate:
+    """Estimate the mean difference of two methods, with an allowance for unseen outliers."""
+    estimate = replace(estimate_mean(difference_n, cluster_n, within=within), allows_outliers=True)
+    low, high = estimate.compute_interval(confidence)
+    return replace(estimate, low=low, high=high)
+
+
 def estimate_proportion(count: float, n: float, confidence: float = 0.95) -> Interval:
     """Return a proportion with Wilson's bounds, which also hold for 0 and 1. It needs n > 0."""
     z = float(special.ndtri((1 + confidence) / 2))
@@ -326,11 +354,13 @@ def draw_conclusions(
     confidence: float,
     best: Sequence[int] = (),
     controls: Sequence[int] = (),
+    leads: Sequence[Sequence[int]] = (),
 ) -> list[Conclusion]:
     """Test the difference of each pair of methods against 0. `confidence` holds for all together.
 
     `best` has the indices of the differences between the leading method and every other method, and
-    `controls` those of the differences between a method and a control.
+    `controls` those of the differences between a method and a control. `leads` has these again
+    for each method, and is empty for a method whose mean is not ahead of every control.
     """
     p_m = np.array(
         [
@@ -340,6 +370,10 @@ def draw_conclusions(
     )
     is_control_m = np.isin(np.arange(len(p_m)), list(controls))
     adjusted_m = _adjust_with_gatekeeping(p_m, is_control_m, confidence)
+    # Beating all controls is a single claim (Berger, 1982), but each method can make it.
+    claim_p = apply_holm_steps(np.array([p_m[list(x)].max() if x else 1.0 for x in leads]))
+    for indices, p in zip(map(list, leads), claim_p, strict=True):
+        adjusted_m[indices] = np.minimum(adjusted_m[indices], p)
     if len(best):
         # "The leader beats every other method" is a single claim. Its p value is the largest one.
         indices = list(best)

@@ -11,22 +11,28 @@ from typing import NamedTuple
 import numpy as np
 
 from .bootstrap import Band, BootstrapSums, compute_interval_from_draws, sum_under_weights
-from .intervals import Interval
+from .intervals import UNBOUNDED, Interval, Range
 from .moments import MIN_UNITS, Moments, has_many_units, is_nearly_normal
 
 MAX_PENDING_VALUES = 2**23
 """The number of units times the number of samples that share one drawing of the weights."""
+TAIL_REACH = 100
+"""How far a tail may reach, as a multiple of the variance over the distance from the nearer bound.
+
+That ratio is the scale of a gamma distribution. A small sample without the tail underestimates it
+greatly. `benchmarks/attribution/stored_coverage.py` measures the resulting coverage."""
 
 
 class Sample(NamedTuple):
     """The values behind one mean, with the index of each value's unit.
 
-    The bootstrap's interval is widened to Student's t for `n_units`.
+    The bootstrap's interval is widened to Student's t for `n_units`. `within` bounds the values.
     """
 
     values_n: np.ndarray
     unit_index_n: np.ndarray
     n_units: int
+    within: Range = UNBOUNDED
 
 
 def estimate_means(
@@ -43,7 +49,9 @@ def estimate_means(
             (low,), (high,) = compute_interval_from_draws(
                 draws_R[:, None], np.array([mean]), sample.n_units, confidence
             )
-            intervals[index] = Interval(mean, float(low), float(high))
+            intervals[index] = _allow_for_unseen_tail(
+                Interval(mean, float(low), float(high)), sample
+            )
         pending.clear()
 
     for index, sample in enumerate(samples):
@@ -60,6 +68,22 @@ def estimate_means(
     if pending:
         bootstrap_pending()
     return intervals
+
+
+def _allow_for_unseen_tail(interval: Interval, sample: Sample) -> Interval:
+    """Widen an interval until it holds the mean that one further, extreme unit would give.
+
+    Values that crowd at one bound, as deletion AUCs do at 0, have a long tail towards the other. A
+    small sample often misses that tail, and then neither its spread nor its skewness shows it. The
+    further unit lies at the far bound, or nearer if the values are too alike to suggest a tail.
+    """
+    mean, low, high = interval
+    near, far = sorted(sample.within, key=lambda bound: abs(bound - mean))
+    if math.isnan(low) or math.isinf(far) or not min(near, far) < mean < max(near, far):
+        return interval
+    reach = TAIL_REACH * float(sample.values_n.var(dtype=np.float64)) / abs(mean - near)
+    shift = math.copysign(min(reach, abs(far - mean)), far - mean) / (sample.n_units + 1)
+    return Interval(mean, min(low, mean + shift), max(high, mean + shift))
 
 
 def _approximate(sample: Sample, mean: float, confidence: float) -> Interval | None:

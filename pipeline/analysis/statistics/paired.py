@@ -5,8 +5,9 @@ p value of the mean difference come from `certainty` and always agree with each 
 """
 
 import math
+from bisect import bisect_left
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from scipy import special, stats
@@ -14,6 +15,7 @@ from scipy import special, stats
 from .intervals import (
     Estimate,
     apply_holm_steps,
+    estimate_difference,
     estimate_mean,
     get_min_sample_size,
     locate_interval,
@@ -61,7 +63,7 @@ def compare_paired(
     The differences must be finite. Without `cluster_n`, the images are independent. With fewer than
     two images or clusters, the intervals are NaN and the p value is 1.
     """
-    mean = estimate_mean(difference_n, cluster_n, confidence=confidence)
+    mean = estimate_difference(difference_n, cluster_n, confidence=confidence)
     sign_n = np.sign(difference_n)
     standard_deviation = float(difference_n.std(ddof=1)) if mean.n > 1 else math.nan
     return PairedComparison(
@@ -73,7 +75,7 @@ def compare_paired(
         p=mean.compute_p_value(),
         rank_biserial=_compute_rank_biserial(difference_n),
         cohens_dz=mean.mean / standard_deviation if standard_deviation else math.nan,
-        detectable=sum(_compute_quantiles(confidence, POWER)) * mean.error,
+        detectable=sum(_compute_quantiles(confidence, POWER)) * mean.test_error,
     )
 
 
@@ -90,8 +92,8 @@ def apply_holm_correction(p_m: Sequence[float], n_comparisons: int | None = None
 def estimate_more_images(difference: Estimate, confidence: float) -> int | None:
     """Estimate how many more images would make the observed difference significant.
 
-    The estimate is for 80% power. It assumes that clusters keep their size, so that the variance of
-    the mean falls as 1 / n.
+    The estimate is for 80% power under the test that gives the verdict, with its correction for
+    skewness. It assumes that clusters keep their size, so that the mean's variance falls as 1 / n.
 
     Returns:
         The number of additional images. It is 0 if the difference is already significant, and None
@@ -107,11 +109,21 @@ def estimate_more_images(difference: Estimate, confidence: float) -> int | None:
         return 0
     if not difference.mean:
         return None
-    sd = difference.error * math.sqrt(n)
-    images_for_power = estimate_sample_size(difference.mean, sd, sd, confidence)
-    if images_for_power > MAX_MORE_IMAGES:
-        return None
-    return max(1, images_to_minimum, math.ceil(images_for_power - n))
+    z_power = math.copysign(_compute_quantiles(confidence, POWER)[1], difference.mean)
+
+    def is_detected(n_more: int) -> bool:
+        growth = 1 + n_more / n
+        grown = replace(
+            difference,
+            error=difference.error / math.sqrt(growth),
+            clusters=round(difference.clusters * growth),
+            effective_clusters=difference.effective_clusters * growth,
+        )
+        unlucky = replace(grown, mean=grown.mean - z_power * grown.test_error)
+        return unlucky.mean * difference.mean > 0 and unlucky.compute_p_value() <= 1 - confidence
+
+    n_more = bisect_left(range(MAX_MORE_IMAGES), True, max(1, images_to_minimum), key=is_detected)
+    return n_more if n_more < MAX_MORE_IMAGES else None
 
 
 def estimate_sample_size(

@@ -5,22 +5,19 @@ Every table and every sentence takes its marks and its paired tests from a `Rank
 """
 
 import math
-from collections.abc import Collection, Hashable
-from dataclasses import dataclass
+from collections.abc import Collection, Hashable, Iterable
+from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import combinations
 from typing import Literal
-
-import numpy as np
 
 from .intervals import (
     UNBOUNDED,
     Conclusion,
     Estimate,
     Range,
-    apply_holm_steps,
     draw_conclusions,
-    has_too_few_samples,
+    estimate_difference,
 )
 from .score_array import ScoreArray
 from .value_ranges import get_difference_range
@@ -41,6 +38,7 @@ class Ranking[Label: Hashable]:
         value_range: The lowest and the highest possible value.
         tolerance: The relative difference below which two means are equal.
         is_fair: False if the circumstances favour some results, so that none can be the best.
+        family: The ranking of more results from which these were selected. It makes all tests.
     """
 
     scores: ScoreArray[Label]
@@ -50,6 +48,13 @@ class Ranking[Label: Hashable]:
     value_range: Range = UNBOUNDED
     tolerance: float = ROUNDING_TOLERANCE
     is_fair: bool = True
+    family: Ranking[Label] | None = None
+
+    def select(self, labels: Iterable[Label], *, is_fair: bool) -> Ranking[Label]:
+        """Rank only some results. Each pair keeps its verdict, whichever others are left out."""
+        scores = self.scores.select(labels)
+        controls = [label for label in self.controls if label in scores]
+        return replace(self, scores=scores, controls=controls, is_fair=is_fair, family=self)
 
     @property
     def is_ranked(self) -> bool:
@@ -78,16 +83,29 @@ class Ranking[Label: Hashable]:
     def _differences(self) -> dict[tuple[Label, Label], Estimate]:
         within = get_difference_range(self.value_range)
         pairs = combinations(self.scores.labels, 2)
-        differences = {pair: self.scores.contrast(*pair, within=within) for pair in pairs}
+        differences = {
+            pair: estimate_difference(*self.scores.subtract(*pair), within=within) for pair in pairs
+        }
         return {pair: x for pair, x in differences.items() if x.n >= MIN_COMMON_IMAGES}
 
     @cached_property
     def conclusions(self) -> dict[tuple[Label, Label], Conclusion]:
         """The test of the first minus the second result, for both orders of each tested pair."""
+        if self.family:
+            tested = self.family.conclusions.items()
+            return {pair: x for pair, x in tested if all(label in self.scores for label in pair)}
         pairs = list(self._differences)
         best_pairs = [index for index, pair in enumerate(pairs) if self.best in pair]
         if len(best_pairs) != len(self.scores.labels) - 1:
             best_pairs = []  # The leader can only be called the best if it meets every other one.
+        positions = {frozenset(pair): index for index, pair in enumerate(pairs)}
+        leads = [
+            [positions[frozenset([label, control])] for control in self.controls]
+            if all(self._is_ahead(label, control) for control in self.controls)
+            else []
+            for label in self.scores.labels
+            if label not in self.controls
+        ]
         conclusions = draw_conclusions(
             list(self._differences.values()),
             confidence=self.confidence,
@@ -97,9 +115,15 @@ class Ranking[Label: Hashable]:
                 for index, (first, second) in enumerate(pairs)
                 if (first in self.controls) != (second in self.controls)
             ],
+            leads=leads,
         )
         by_pair = dict(zip(pairs, conclusions, strict=True))
         return by_pair | {(second, first): x.reverse() for (first, second), x in by_pair.items()}
+
+    def _is_ahead(self, first: Label, second: Label) -> bool:
+        """Check that two results can be tested, and that the first has the better mean."""
+        is_tested = (first, second) in self._differences or (second, first) in self._differences
+        return is_tested and self.compare_means(first, second) > 0
 
     def beats(self, first: Label, second: Label) -> bool:
         """Check whether the first result is significantly better than the second."""
@@ -124,27 +148,12 @@ class Ranking[Label: Hashable]:
 
     @cached_property
     def wins_over_controls(self) -> dict[Label, bool]:
-        """Whether each other result beats all controls, if it shares enough images with them.
-
-        Beating all of them is a single claim, so its p value is the largest of its paired tests
-        (Berger, 1982). Holm's procedure then corrects for the number of results.
-        """
-        if not (self.controls and self.sign):
-            return {}
-        labels = [label for label in self.scores.labels if label not in self.controls]
-        p_M = np.array([np.max([self._test_lead(x, y) for y in self.controls]) for x in labels])
-        is_significant_M = apply_holm_steps(np.nan_to_num(p_M, nan=1)) < 1 - self.confidence
-        return {
-            label: bool(is_significant)
-            for label, p, is_significant in zip(labels, p_M, is_significant_M, strict=True)
-            if not np.isnan(p)
-        }
-
-    def _test_lead(self, label: Label, control: Label) -> float:
-        """Return the two-sided p value of a lead, 1 without a lead, and NaN for too few images."""
-        difference = self._differences.get((label, control)) or self._differences.get(
-            (control, label)
-        )
-        if difference is None or has_too_few_samples(difference, self.confidence):
-            return math.nan
-        return difference.compute_p_value() if self.compare_means(label, control) > 0 else 1.0
+        """Whether each other result beats all controls, if it shares enough images with them."""
+        if self.family:
+            return self.family.wins_over_controls
+        wins = {}
+        for label in self.scores.labels if self.controls and self.sign else ():
+            tests = [self.conclusions.get((label, control)) for control in self.controls]
+            if label not in self.controls and all(x and x.outcome != "few" for x in tests):
+                wins[label] = all(self.beats(label, control) for control in self.controls)
+        return wins

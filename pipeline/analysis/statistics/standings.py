@@ -20,7 +20,7 @@ import numpy as np
 from scipy import stats
 
 from .bootstrap import compute_widening_factor, sum_under_weights
-from .intervals import compute_probability_above, estimate_mean
+from .intervals import compute_probability_above, estimate_difference
 from .moments import has_many_units, is_nearly_normal
 
 WIDENING_CONFIDENCE = 0.95
@@ -101,7 +101,7 @@ def _limit_leader_probability(
     leader = int(mean_M.argmax())
     certainty_by_rival = {
         rival: compute_probability_above(
-            estimate_mean(values_nM[:, leader] - values_nM[:, rival], unit_n)
+            estimate_difference(values_nM[:, leader] - values_nM[:, rival], unit_n)
         )
         for rival in range(len(mean_M))
         if rival != leader

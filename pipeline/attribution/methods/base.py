@@ -105,6 +105,7 @@ class Method(Protocol):
     - `other_maskings`: the further maskings, or their names, that it uses as a fill or a baseline.
     - `searched_maskings`: the names of the maskings under which a search inside it runs.
       A comparison under several maskings does not count them as unseen.
+    - `searched_objectives`: the curves that its search optimises. The default is all that it has.
     """
 
     @property
@@ -167,6 +168,7 @@ class MethodTraits(Traits):
     uses_run_masking = Trait[bool | None](None)
     other_maskings = Trait[Sequence[Any]](())
     searched_maskings = Trait[Sequence[str]](())
+    searched_objectives = Trait[Sequence[str]](OBJECTIVES)
 
 
 def get_explained_output(method: Any, model: Model | None = None) -> str:

@@ -5,7 +5,7 @@ import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Literal
 
 import numpy as np
 import torch
@@ -44,18 +44,40 @@ class FunctionMethod(UserFunction, HeatMap):
 
     seed: int = 0  # Together with the image's key, it seeds the global random generators.
     fill: str | None = None  # The masking with which the function hides pixels, such as zero.
+    # The curve that it optimises under `fill`: none | insertion | deletion | both
+    optimises: Literal["none", "insertion", "deletion", "both"] = "none"
 
     has_one_heatmap = False
 
+    def __post_init__(self):
+        if self.searched_objectives and not self.fill:
+            raise UsageError(
+                f"methods.{self.name}.optimises={self.optimises}: The masking of that curve is "
+                f"unknown. Name it, as in methods.{self.name}.fill=zero."
+            )
+
     @property
     def identity(self) -> dict[str, Any]:
-        """The code, its arguments and the seed."""
-        return super().identity | {"seed": self.seed}
+        """The code, its arguments and the seed. A declared search stays with its rows for good."""
+        search = (
+            {"optimises": self.optimises, "fill": self.fill} if self.searched_objectives else {}
+        )
+        return super().identity | {"seed": self.seed} | search
 
     @property
     def other_maskings(self) -> tuple[str, ...]:
         """The name of the declared masking."""
         return (self.fill,) if self.fill else ()
+
+    @property
+    def searched_objectives(self) -> tuple[str, ...]:
+        """The curves that it has declared to optimise."""
+        return tuple(x for x in self.objectives if self.optimises in (x, "both"))
+
+    @property
+    def searched_maskings(self) -> tuple[str, ...]:
+        """The name of the masking of these curves."""
+        return self.other_maskings if self.searched_objectives else ()
 
     @property
     def gets_signed_logit(self) -> bool:

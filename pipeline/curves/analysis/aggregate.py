@@ -10,25 +10,26 @@ from functools import cached_property, partial
 
 from ...analysis.report import GroupName
 from ...analysis.report.method_styles import MethodStyles
-from ...analysis.report.tables import Record, Table
+from ...analysis.report.tables import Record
 from ...analysis.statistics.stored_rows import StoredRows
 from ...core.storage import RunDir
 from ...studies.base import AggregationOptions
+from .added_runs import add_later_runs, list_model_cells
 from .agreement import Agreement, measure_agreement
 from .cell_index import CellIndex
-from .cells import MetricRankings, add_unswept_models, rank_by_metric
+from .cells import MetricRankings, rank_by_metric
 from .columns import ColumnBuilder, GridColumn
 from .comparisons import Comparisons, check_reference, compare_methods, iter_attribute_rows
 from .curve_sums import CurveReadings, read_curves
 from .differences import Contrast, contrast_methods
 from .edits import Edit, compare_with_previous_versions
-from .image_groups import divide_images
+from .image_groups import ImageGroups, divide_images
 from .interactions import list_interaction_shares
 from .maskings import MaskingComparison, compare_under_maskings
 from .metric_grid import MetricGrid, arrange_grids
 from .model_differences import ModelComparison, compare_models
 from .pairs import PairSummary, summarize_pairs
-from .paper_tables import build_paper_tables, build_published_columns, collect_published_entries
+from .paper_tables import build_published_columns, collect_published_entries
 from .row_settings import RowSettings
 from .row_values import Failures, read_row_values
 from .savings import SavingSummary, summarize_savings
@@ -39,26 +40,32 @@ from .subject import Subject
 from .sufficiency import Sufficiency, measure_sufficiency, select_needed_players
 from .summaries import GroupSummarizer, GroupSummary
 
+AVERAGING_STEP = "Averaging the curves"
+
 
 @dataclass(frozen=True, kw_only=True)
 class TableAggregate:
     """The part of an aggregation that needs no curve.
 
     Attributes:
-        columns: The columns of all tables, with one for each objective even without a curve.
+        builder: It has the tested columns, with one for each objective even without a curve.
         metric_grids: The methods by metrics, for each model and dataset.
         cell_index: The cells of a sweep to which each fingerprint belongs.
         edits: The differences of edited methods from their previous versions.
+        image_groups: The groups of images that the setting `by` names.
         contrasts: Where each method wins and loses, if `against`, `by` or `margin` asks for that.
+        options: Their `cells` include the runs that were added after a sweep.
     """
 
-    columns: Mapping[GroupLabels, GridColumn]
+    builder: ColumnBuilder
     metric_grids: list[MetricGrid]
     cell_index: CellIndex
     edits: list[Edit]
     styles: MethodStyles
     scores: Scores
+    image_groups: ImageGroups | None
     contrasts: list[Contrast]
+    failures: Failures
     options: AggregationOptions
 
     @property
@@ -95,7 +102,6 @@ class CurvesAggregate(TableAggregate):
     Attributes:
         groups: The summary of each group, sorted by labels and objective.
         pooled_groups: The same for each method with several seeds.
-        paper_tables: The tables that the setting `table` describes.
         by_attribute: Each group's mean for each value of the attribute `by`.
         steps: The columns of the main tables again, with the steps until the flip as their values.
         interaction_shares: The rows of interactions.parquet.
@@ -110,7 +116,6 @@ class CurvesAggregate(TableAggregate):
     groups: list[GroupSummary]
     pooled_groups: list[GroupSummary]
     subject: Subject
-    paper_tables: list[Table]
     comparisons: Comparisons
     by_attribute: list[Record]
     steps: Mapping[GroupLabels, GridColumn]
@@ -123,7 +128,50 @@ class CurvesAggregate(TableAggregate):
     agreements: list[list[Agreement]]
     seed_deviations: list[SeedDeviation]
     model_comparisons: list[ModelComparison]
-    failures: Failures
+
+
+def aggregate_tables(
+    run: RunDir,
+    options: AggregationOptions,
+    report_progress: Callable[[str, float], None] = lambda step, share: None,
+) -> TableAggregate:
+    """Group the rows of a run, and compare the methods. Only some quantities need the curves."""
+    scored_rows, values, failures, scores = read_row_values(run, options)
+    entries = collect_published_entries(run.read_stored_settings())
+    published = {
+        group: build_published_columns(entries.get(group.fingerprint, {}), group.objective)
+        for group in scored_rows.groups
+    }
+    curves: CurveReadings | None = None
+    if options.quantity not in values:
+        curves = read_curves(scored_rows, options, partial(report_progress, AVERAGING_STEP))
+        scored_rows = replace(scored_rows, value_N=curves.columns[options.quantity])
+    builder = ColumnBuilder(
+        GroupSummarizer(scored_rows, values, published, options), options.confidence
+    )
+    if curves:
+        builder.summarizer.add_curves(curves)
+    check_reference(builder.columns, options.against)
+    cell_index = CellIndex.from_records(options.cells, scored_rows.names)
+    grids = arrange_grids(scored_rows, builder.columns, cell_index, options.subset)
+    if cell_index.fingerprints:
+        options = replace(options, cells=add_later_runs(scored_rows, options.cells, grids))
+        cell_index = CellIndex.from_records(options.cells, scored_rows.names)
+    scores = replace(scores, scored_rows=scored_rows, cells=options.cells)
+    image_groups = divide_images(scores, options.by) if options.by else None
+    asks_where = options.against or options.by or options.margin
+    return TableAggregate(
+        builder=builder,
+        metric_grids=grids,
+        cell_index=cell_index,
+        edits=compare_with_previous_versions(scored_rows, options.confidence),
+        styles=_load_styles(scored_rows, options),
+        scores=scores,
+        image_groups=image_groups,
+        contrasts=contrast_methods(scores, grids, image_groups, options) if asks_where else [],
+        failures=failures,
+        options=options,
+    )
 
 
 def aggregate_curves(
@@ -132,51 +180,17 @@ def aggregate_curves(
     on_table: Callable[[TableAggregate], None] = lambda table: None,
     report_progress: Callable[[str, float], None] = lambda step, share: None,
 ) -> CurvesAggregate:
-    """Group the rows of a run, summarise each group, and compare the methods.
+    """Compute all statistics of a run.
 
     `on_table` is called before the curves are read, unless the quantity is read off them.
     """
-    scored_rows, values, failures, scores = read_row_values(run, options)
-    commands, confidence = run.read_stored_settings(), options.confidence
-    entries = collect_published_entries(commands)
-    published = {
-        group: build_published_columns(entries.get(group.fingerprint, {}), group.objective)
-        for group in scored_rows.groups
-    }
-    on_curves = partial(report_progress, "Averaging the curves")
-    curves: CurveReadings | None = None
-    if options.quantity not in values:
-        curves = read_curves(scored_rows, options, on_curves)
-        scored_rows = replace(scored_rows, value_N=curves.columns[options.quantity])
-        scores = replace(scores, scored_rows=scored_rows)
-
-    def summarize(rows: ScoredRows) -> ColumnBuilder:
-        summarizer = GroupSummarizer(rows, values, published, options)
-        if curves and options.quantity not in values:
-            summarizer.add_curves(curves)
-        return ColumnBuilder(summarizer, confidence)
-
-    builder = summarize(scored_rows)
-    columns = builder.build_all_columns()
-    check_reference(columns, options.against)
-    cell_index = CellIndex.from_records(options.cells, scored_rows.names)
-    grids = arrange_grids(scored_rows, columns, cell_index, options.subset)
-    image_groups = divide_images(scores, options.by) if options.by else None
-    asks_where = options.against or options.by or options.margin
-    table = TableAggregate(
-        columns={column.labels: column for column in columns},
-        metric_grids=grids,
-        cell_index=cell_index,
-        edits=compare_with_previous_versions(scored_rows, confidence),
-        styles=_load_styles(scored_rows, options),
-        scores=scores,
-        contrasts=contrast_methods(scores, grids, image_groups, options) if asks_where else [],
-        options=options,
-    )
+    table = aggregate_tables(run, options, report_progress)
     on_table(table)
 
-    if curves is None:
-        curves = read_curves(scored_rows, options, on_curves)
+    builder, grids, scores = table.builder, table.metric_grids, table.scores
+    scored_rows, image_groups, confidence = builder.rows, table.image_groups, options.confidence
+    if (curves := builder.summarizer.curves) is None:
+        curves = read_curves(scored_rows, options, partial(report_progress, AVERAGING_STEP))
         builder.summarizer.add_curves(curves)
     groups, pooled_groups = builder.summarizer.average_curves()
     flip_N = curves.columns["flip"]
@@ -184,14 +198,14 @@ def aggregate_curves(
     sufficiency = (measure_sufficiency(scored_rows, column, curves.columns) for column in steps)
     savings = summarize_savings(scores, image_groups, options.by, confidence)
     pairs = summarize_pairs(scored_rows, confidence)
-    rankings = rank_by_metric(builder, add_unswept_models(options.cells, grids), grids, summarize)
+    cells = table.options.cells if table.cell_index.fingerprints else list_model_cells(grids)
+    rankings = rank_by_metric(builder, cells, grids, options.subset)
     return CurvesAggregate(
         **{field.name: getattr(table, field.name) for field in fields(table)},
         groups=groups,
         pooled_groups=pooled_groups,
         subject=Subject.from_rows(scored_rows, scored_rows.names, options.subset),
-        paper_tables=build_paper_tables(groups, commands, table.styles),
-        comparisons=compare_methods(columns, scored_rows.unit_C, options),
+        comparisons=compare_methods(builder.columns, scored_rows.unit_C, options),
         by_attribute=[*iter_attribute_rows(scored_rows, image_groups, options)]
         if image_groups
         else [],
@@ -208,7 +222,7 @@ def aggregate_curves(
         masking_comparisons=compare_under_maskings(scored_rows, grids, options),
         metric_rankings=rankings,
         agreements=[measure_agreement(scored_rows, grid, options) for grid in grids],
-        seed_deviations=measure_seed_deviations(scored_rows, grids, cell_index),
+        seed_deviations=measure_seed_deviations(scored_rows, grids, table.cell_index),
         model_comparisons=compare_models(
             rankings[0].cells if rankings else [],
             select_needed_players(scored_rows, flip_N),
@@ -216,7 +230,6 @@ def aggregate_curves(
             pairs.row_shares,
             confidence,
         ),
-        failures=failures,
     )
 
 

@@ -1,6 +1,6 @@
 """Arrange the rows of a sweep as methods by cells, with one table for each metric."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 import numpy as np
@@ -11,9 +11,10 @@ from ...data.listings import IMAGE_OPTIONS
 from ...runtime.aggregation import select_cell_scope
 from ...runtime.sweep.cell_names import name_cells
 from ...runtime.sweep.definition import get_group_name
+from .cell_index import CellIndex
 from .cell_rankings import CellRanking
-from .columns import ColumnBuilder, GridColumn, join_objectives
-from .metric_grid import MetricGrid, number_twins
+from .columns import ColumnBuilder, GridColumn
+from .metric_grid import MetricGrid, arrange_grids, number_twins
 from .scored_rows import GROUP_HEADINGS, RowGroup, ScoredRows
 
 MODEL_NAMING_OPTIONS = frozenset(
@@ -31,6 +32,7 @@ class Cell:
         settings: The `options`, and whatever else tells the cell from those of other sweeps.
         groups: Its rows under one metric.
         builder: It has the rows of the run, of which only those of the cell's own images count.
+        grids: The main tables of these images, whose columns have the tests and the marks.
         is_shared: Whether several cells have these same rows.
     """
 
@@ -39,6 +41,7 @@ class Cell:
     settings: Mapping[str, str]
     groups: Sequence[RowGroup]
     builder: ColumnBuilder
+    grids: Sequence[MetricGrid]
     is_shared: bool
 
     @property
@@ -46,13 +49,19 @@ class Cell:
         """The fingerprints of its rows."""
         return {group.fingerprint for group in self.groups}
 
-    def build_column(self, objective: str | None) -> GridColumn | None:
-        """Build the column of a curve, or of a metric without curves, if any method has a mean."""
-        groups = [x for x in self.groups if x.objective == (objective or OBJECTIVES[0])]
-        if objective is None:
-            groups = join_objectives(groups, self.groups)
-        column = self.builder.build_column(groups) if groups else None
-        return column if column and column.scored_cells else None
+    def find_column(self, objective: str | None) -> GridColumn | None:
+        """Return the main table's column of a curve, or of a metric without curves."""
+        columns = (column for grid in self.grids for column in grid.columns)
+        own = self.fingerprints
+        return next((x for x in columns if x.objective == objective and x.fingerprints & own), None)
+
+    def select_column(self, objective: str | None) -> GridColumn | None:
+        """Return the cell's part of that column, if any of its methods has a mean."""
+        if not (whole := self.find_column(objective)):
+            return None
+        own = self.fingerprints
+        column = whole.select({whole.find_method(x) for x in whole.groups if x.fingerprint in own})
+        return column if column.scored_cells else None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -88,36 +97,16 @@ class _JoinedRecords:
     fingerprints: dict[str, str] = field(default_factory=dict)
 
 
-def add_unswept_models(
-    records: Sequence[CellRecord], grids: Sequence[MetricGrid]
-) -> list[CellRecord]:
-    """Add a cell for each main table that no sweep has computed, if there are several models."""
-    models = {(x.labels.model, x.labels.weights) for grid in grids for x in grid.columns if x.cells}
-    swept = {fingerprint for record in records for fingerprint in record.fingerprints.values()}
-    added = []
-    for grid in grids:
-        # The variants of a method have no name under which another model would have them too.
-        has_variants = len({x.title.partition(", ")[0] for x in grid.methods}) < len(grid.methods)
-        if len(models) > 1 and swept.isdisjoint(grid.fingerprints) and not has_variants:
-            first_columns: dict[tuple[str, str | None], GridColumn] = {}
-            for column in grid.columns:  # Further maskings follow the run's own.
-                first_columns.setdefault((column.metric, column.objective), column)
-            own = (x for column in first_columns.values() for x in sorted(column.fingerprints))
-            added.append(CellRecord({}, {fingerprint: fingerprint for fingerprint in own}))
-    return [*records, *added]
-
-
 def rank_by_metric(
     builder: ColumnBuilder,
     records: Sequence[CellRecord],
     grids: Sequence[MetricGrid],
-    summarize: Callable[[ScoredRows], ColumnBuilder],
+    subset: str,
 ) -> list[MetricRankings]:
     """Rank the methods in each cell under each metric, in the order in which these are listed.
 
     If each cell has one metric, the sweep may vary it. Its cells then stay side by side, except
-    that metrics without a curve are kept apart from the curves. `summarize` serves the cells that
-    have chosen their own images.
+    that metrics without a curve are kept apart from the curves.
     """
     columns = [column for grid in grids for column in grid.columns]
     column_of = {fingerprint: column for column in columns for fingerprint in column.fingerprints}
@@ -133,13 +122,13 @@ def rank_by_metric(
     for fingerprint, metric in (item for own in metrics for item in own.items()):
         table = metric * has_several_metrics, column_of[fingerprint].objective is None
         fingerprints_by_table.setdefault(table, set()).add(fingerprint)
-    cells, results = _build_cells(builder, joined, summarize), []
+    cells, results = _build_cells(builder, grids, joined, subset), []
     for (_, is_curveless), fingerprints in fingerprints_by_table.items():
         own = _select_rows(cells, fingerprints)
         rankings = [
             CellRanking(objective, by_cell)
             for objective in ([None] if is_curveless else OBJECTIVES)
-            if (by_cell := {x.name: column for x in own if (column := x.build_column(objective))})
+            if (by_cell := {x.name: column for x in own if (column := x.select_column(objective))})
         ]
         if own := [cell for cell in own if any(cell.name in x.columns for x in rankings)]:
             metric = column_of[own[0].groups[0].fingerprint].metric
@@ -149,18 +138,20 @@ def rank_by_metric(
 
 def _build_cells(
     builder: ColumnBuilder,
+    grids: Sequence[MetricGrid],
     joined: Sequence[_JoinedRecords],
-    summarize: Callable[[ScoredRows], ColumnBuilder],
+    subset: str,
 ) -> list[Cell]:
     """Return each cell with its rows under all metrics. Equal choices of images share a builder."""
-    builders = {builder.rows.counted_N.tobytes(): builder}
+    results = {builder.rows.counted_N.tobytes(): (builder, grids)}
     settings, cells = _describe_distinctly(joined), []
     names = number_twins([name or "methods" for name in name_cells(settings)], " #")
     for entry, name, own_settings in zip(joined, names, settings, strict=True):
-        own_builder = builder
-        if rows := _select_images(builder.rows, entry.options):
-            images = rows.counted_N.tobytes()
-            own_builder = builders[images] = builders.get(images) or summarize(rows)
+        rows = select_images(builder.rows, entry.options) or builder.rows
+        if (images := rows.counted_N.tobytes()) not in results:
+            own = builder.select_rows(rows)
+            results[images] = own, arrange_grids(rows, own.columns, CellIndex({}), subset)
+        own_builder, own_grids = results[images]
         cells.append(
             Cell(
                 name=name,
@@ -168,6 +159,7 @@ def _build_cells(
                 settings=own_settings,
                 groups=builder.rows.find_groups(set(entry.fingerprints.values())),
                 builder=own_builder,
+                grids=own_grids,
                 is_shared=False,
             )
         )
@@ -187,7 +179,7 @@ def _select_rows(cells: Sequence[Cell], fingerprints: set[str]) -> list[Cell]:
     ]
 
 
-def _select_images(scored_rows: ScoredRows, options: Mapping[str, str]) -> ScoredRows | None:
+def select_images(scored_rows: ScoredRows, options: Mapping[str, str]) -> ScoredRows | None:
     """Count only the images that a cell has chosen, if the last command has recorded its choice."""
     stored_rows = scored_rows.stored_rows
     choice = {name: value for name, value in options.items() if name in IMAGE_OPTIONS}

@@ -1,12 +1,12 @@
 """Turn groups of rows into the columns of tables, with their means, their tests and their marks.
 
-The main tables, the cells of a sweep and the steps until a flip all get their columns from here.
+The methods of a column are tested once, and every table selects its results from that column.
 A method that ran with several seeds has one cell, which holds the mean of its seeds.
 """
 
 import math
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
@@ -23,7 +23,7 @@ from ...attribution.metrics.regions import Regions
 from ...core.components.metric_settings import DEFAULT_METRIC
 from .curve_sums import DEFAULT_MEASURE
 from .row_settings import RowSettings, StoredMetric
-from .scored_rows import SETUP_LABELS, GroupLabels, RowGroup
+from .scored_rows import SETUP_LABELS, GroupLabels, RowGroup, ScoredRows
 from .summaries import GroupSummarizer, Summary
 
 RANK_POOLING_TOLERANCE = 1e-6
@@ -163,6 +163,24 @@ class GridColumn:
         """What the metric declares about the displayed quantity."""
         return self.stored_metric.find_measure(self.measure)
 
+    def select(self, methods: Collection[MethodId]) -> GridColumn:
+        """Keep some methods, and mark the best of these by the tests of the whole column."""
+        cells = {method: cell for method, cell in self.cells.items() if method in methods}
+        scored = [cell for cell in self.scored_cells if cell.method in cells]
+        is_unbiased = len({cell.outdated_rules for cell in scored}) == 1 and not any(
+            cell.is_optimised for cell in scored
+        )
+        ranking = self.ranking.select(
+            (cell.method for cell in scored), is_fair=self.ranking.is_fair or is_unbiased
+        )
+        cells = {x: replace(cell, mark=ranking.marks.get(x)) for x, cell in cells.items()}
+        groups = [x for x in self.groups if any(x.order_id in method for method in cells)]
+        return replace(self, cells=_label_cells(cells), groups=groups, ranking=ranking)
+
+    def find_method(self, group: RowGroup) -> MethodId:
+        """Return the method whose cell shows the measurement of one of the column's groups."""
+        return next(method for method in self.cells if group.order_id in method)
+
     def find_best(self, cells: Iterable[GridCell]) -> GridCell | None:
         """Return the one of some cells with the best mean, or without a direction the highest."""
         scored = (cell for cell in cells if not math.isnan(cell.mean))
@@ -183,8 +201,9 @@ class ColumnBuilder:
         self._confidence = confidence
         self._has_fair_alternative = _find_columns_with_fair_alternative(self.rows.groups)
 
-    def build_all_columns(self) -> list[GridColumn]:
-        """Build a column for each set of comparable groups.
+    @cached_property
+    def columns(self) -> list[GridColumn]:
+        """A column for each set of comparable groups.
 
         Under a metric without curves, the column for insertion also takes the methods that have
         only a deletion order, so that this one column can stand for the metric.
@@ -195,10 +214,14 @@ class ColumnBuilder:
         columns = []
         for labels, groups in groups_by_labels.items():
             deleted = groups_by_labels.get(labels._replace(objective="deletion"), [])
-            columns.append(self.build_column(join_objectives(groups, deleted)))
+            columns.append(self._build_column(_join_objectives(groups, deleted)))
         return columns
 
-    def build_column(self, groups: Sequence[RowGroup]) -> GridColumn:
+    def select_rows(self, rows: ScoredRows) -> ColumnBuilder:
+        """Return a builder for the same groups, of which other rows count."""
+        return ColumnBuilder(self.summarizer.select_rows(rows), self._confidence)
+
+    def _build_column(self, groups: Sequence[RowGroup]) -> GridColumn:
         """Build the column of comparable groups, including those that have always failed."""
         cells = self._build_cells(groups)
         first = next((x for x in cells.values() if x.n), next(iter(cells.values())))
@@ -284,11 +307,7 @@ class ColumnBuilder:
         cells: dict[MethodId, GridCell] = {}
         for cell in map(self._build_cell, seeds.values()):
             cells[cell.method] = max(cells.get(cell.method, cell), cell, key=rate)
-        n_namesakes = Counter(cell.name.method for cell in cells.values() if cell.n)
-        return {
-            method: replace(x, label=x.name.title) if n_namesakes[x.name.method] > 1 else x
-            for method, x in cells.items()
-        }
+        return _label_cells(cells)
 
     def _build_cell(self, groups: Sequence[RowGroup]) -> GridCell:
         """Build the unmarked cell of a method from the group of each of its seeds."""
@@ -302,7 +321,6 @@ class ColumnBuilder:
             groups=groups,
             fingerprints=[group.fingerprint for group in groups],
             name=name,
-            label=name.method,
             summary=summary,
             mean=summary[quantity],
             low=summary[f"{quantity}_low"],
@@ -330,7 +348,16 @@ class ColumnBuilder:
         )
 
 
-def join_objectives(first: Sequence[RowGroup], others: Sequence[RowGroup]) -> list[RowGroup]:
+def _label_cells(cells: Mapping[MethodId, GridCell]) -> dict[MethodId, GridCell]:
+    """Label each cell by its method, or by its whole title if the method has several variants."""
+    n_namesakes = Counter(cell.name.method for cell in cells.values() if cell.n)
+    return {
+        method: replace(x, label=x.name.title if n_namesakes[x.name.method] > 1 else x.name.method)
+        for method, x in cells.items()
+    }
+
+
+def _join_objectives(first: Sequence[RowGroup], others: Sequence[RowGroup]) -> list[RowGroup]:
     """Add to some groups those `others` that have no curve, and whose fingerprint they lack."""
     known = {group.fingerprint for group in first}
     return [*first, *(x for x in others if not x.has_curve and x.fingerprint not in known)]

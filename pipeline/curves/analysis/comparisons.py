@@ -179,7 +179,8 @@ def _name_method(cell: GridCell) -> Row:
 
 
 def _searches_own_masking(cell: GridCell) -> bool:
-    return any(x.has_own_masking and MethodTraits(x.settings.method).searches for x in cell.groups)
+    searches = (x.has_own_masking and MethodTraits(x.settings.method).searches for x in cell.groups)
+    return cell.is_optimised or any(searches)
 
 
 def _add_standings(

@@ -50,7 +50,7 @@ FLIP_COLUMNS = ("n_players", "flip_probability", "whole_probability")
 """What a row's `flip` is compared with: its players, and its probabilities there and at its end."""
 STREAMED_COLUMNS = (
     *("fraction", "stride", *CURVE_COLUMNS),
-    *(DEFAULT_MEASURE, "flip", "n_players", "seconds"),
+    *(DEFAULT_MEASURE, "flip", "n_players"),
 )
 
 MIN_PROBABILITY_RANGE = 0.01
@@ -65,7 +65,7 @@ class CurveReadings:
     """What the curves of a run add to the values of its N rows.
 
     Attributes:
-        columns: `flip`, `seconds`, `FLIP_COLUMNS`, `HIGHEST_COLUMNS` and `PARTIAL_COLUMNS` of each
+        columns: `flip`, `FLIP_COLUMNS`, `HIGHEST_COLUMNS` and `PARTIAL_COLUMNS` of each
             row, or NaN. A row has a `flip` only if all methods of its column flip on its image.
         has_curve_N: Whether each row has a whole curve.
         missed_NB: Whether each curve has no step inside each area budget.
@@ -93,7 +93,7 @@ def read_curves(
 ) -> CurveReadings:
     """Stream the successful rows of a run."""
     stored_rows, n_rows = scored_rows.stored_rows, len(scored_rows.stored_rows)
-    columns = {name: np.full(n_rows, np.nan) for name in ("flip", "seconds", *PARTIAL_COLUMNS)}
+    columns = {name: np.full(n_rows, np.nan) for name in ("flip", *PARTIAL_COLUMNS)}
     columns |= {
         name: np.full(n_rows, np.nan, np.float32) for name in (*HIGHEST_COLUMNS, *FLIP_COLUMNS)
     }
@@ -172,7 +172,7 @@ def _read_batch(
     is_sampled_n = np.asarray(table["stride"].is_valid())
     points = _read_points(scored_rows, row_n[is_sampled_n], table.filter(is_sampled_n))
     table = hide_sampled_curves(table).combine_chunks()
-    for name in ("flip", "n_players", "seconds"):
+    for name in ("flip", "n_players"):
         readings.columns[name][row_n] = to_float_array(table[name])
     readings.has_curve_N[row_n] = has_curve_n = np.asarray(table["fraction"].is_valid())
     group_n, blocks = scored_rows.group_N[row_n], []

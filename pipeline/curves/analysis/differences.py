@@ -14,7 +14,7 @@ import numpy as np
 from ...analysis.statistics.groups import split_by_group
 from ...analysis.statistics.intervals import (
     Estimate,
-    estimate_mean,
+    estimate_difference,
     get_min_sample_size,
     has_too_few_samples,
 )
@@ -231,5 +231,5 @@ class _PairedRows:
                     np.mean([*map(read_values, x[:, own])], 0) for x in self._rows_Sn
                 )
                 difference_m, cluster_m = first_m - second_m, self._rows.cluster_N[self.row_n[own]]
-                estimate = estimate_mean(difference_m, cluster_m, within=within)
+                estimate = estimate_difference(difference_m, cluster_m, within=within)
                 yield GroupEstimate(name, estimate, int(np.count_nonzero(difference_m)), self._sign)

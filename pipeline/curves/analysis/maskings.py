@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from ...analysis.statistics.intervals import Estimate, has_too_few_samples
+from ...analysis.statistics.intervals import Estimate, estimate_difference, has_too_few_samples
 from ...analysis.statistics.ranking import Mark, Ranking
 from ...analysis.statistics.score_array import ScoreArray
 from ...attribution.methods.base import list_searched_maskings, list_used_maskings
@@ -117,7 +117,9 @@ def _compare_metric(
     pair_confidence = 1 - (1 - confidence) / math.comb(len(cells), 2)
 
     def estimate_lead(scores: ScoreArray[MethodId], rival: MethodId) -> Estimate:
-        return scores.contrast(best, rival, confidence=pair_confidence, within=(-1, 1))
+        return estimate_difference(
+            *scores.subtract(best, rival), confidence=pair_confidence, within=(-1, 1)
+        )
 
     def is_behind(scores: ScoreArray[MethodId], rival: MethodId) -> bool:
         lead = estimate_lead(scores, rival)

@@ -41,6 +41,11 @@ class GridMethod(NamedTuple):
     component: Method | None = None
 
     @property
+    def seconds(self) -> float:
+        """The mean time of all its orders of an image, which the row of each order stores."""
+        return max(self.cells, key=lambda cell: cell.n).summary.get("seconds", math.nan)
+
+    @property
     def n_empty(self) -> int:
         """The number of images whose heatmap is constant."""
         return max((group.n_empty for cell in self.cells for group in cell.groups), default=0)
@@ -161,7 +166,7 @@ def _build_grid(label: str, subject: Subject, columns: Sequence[GridColumn]) -> 
     unscored = [name for name, gaps in inapplicable.items() if gaps and name not in scored]
     columns = [*columns, *(GridColumn(metric=name, heading=name) for name in unscored)]
     order = [*listed, DEFAULT_METRIC, DEFAULT_MEASURE, *scored]
-    columns.sort(key=lambda column: (order.index(column.metric), _get_other_masking(column)))
+    columns.sort(key=lambda column: (order.index(column.metric), get_other_masking(column)))
 
     method_ids = dict.fromkeys(method for column in columns for method in column.cells)
     methods = [_build_method(method, columns, inapplicable) for method in method_ids]
@@ -262,7 +267,7 @@ def _describe_setup(group: RowGroup) -> dict[str, str]:
     return {"model": group.name.model, **{label: group.key.get(label) or "" for label in labels}}
 
 
-def _get_other_masking(column: GridColumn) -> str:
+def get_other_masking(column: GridColumn) -> str:
     """Return a column's masking if the setting `curve_masking` has changed it, or else ""."""
     stored = column.settings and column.settings.stored
     is_changed = stored and stored.curve_masking != stored.masking

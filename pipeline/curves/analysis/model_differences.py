@@ -164,7 +164,8 @@ def _measure_quantities(
     measurements: _Measurements = {}
     for objective in dict.fromkeys(group.objective for group in cell.groups):
         groups = [group for group in cell.groups if group.objective == objective]
-        column = cell.builder.build_column(groups)
+        if not (column := cell.select_column(objective if groups[0].has_curve else None)):
+            continue
         values = _spread_methods(cell, column, cell.builder.rows.value_N)
         randoms = [
             x for x in column.scored_cells if isinstance(x.groups[0].settings.method, Random)

@@ -37,7 +37,7 @@ from .scored_rows import GroupLabels, RowGroup, ScoredRows
 from .scores import Scores
 from .seed_pools import find_seed_pools
 
-VALUE_COLUMNS = (*RESULT_COLUMNS, "evaluations")
+VALUE_COLUMNS = (*RESULT_COLUMNS, "evaluations", "seconds")
 _EMPTY_DETAILS = pa.scalar(json.dumps(EMPTY_HEATMAP))
 
 

@@ -18,7 +18,7 @@ from ...analysis.statistics.intervals import Range
 from ...analysis.statistics.score_array import ScoreArray
 from ...analysis.statistics.stored_rows import StoredRows
 from ...analysis.statistics.value_ranges import get_value_range
-from ...attribution.methods.base import list_searched_maskings
+from ...attribution.methods.base import MethodTraits, list_searched_maskings
 from ...attribution.metrics.direction import get_direction_sign, is_most_important_first
 from ...studies.base.titles import LABEL_HEADINGS, GroupKey
 from .row_settings import RowSettings
@@ -134,6 +134,7 @@ class RowGroup:
         """Whether its method has searched on these very curves, which favours the method."""
         searched = list_searched_maskings(self.settings.method, self.key["masking"])
         is_own_curve = self.key["curve_masking"] in searched and not self.key.get("order_model")
+        is_own_curve &= self.objective in MethodTraits(self.settings.method).searched_objectives
         return self.has_curve and is_own_curve and self.takes_important_first
 
     @cached_property

@@ -1,5 +1,6 @@
 """State what a table is about: the model, the explained target and the images."""
 
+import posixpath
 import re
 from collections.abc import Container, Sequence
 from typing import NamedTuple, Self
@@ -14,6 +15,7 @@ from ...studies.base.statement import describe_precision, describe_target
 from .scored_rows import ScoredRows
 
 SUBSET_NOUNS = {"correct": "correctly classified images", "wrong": "misclassified images"}
+WEIGHTS_HASH = re.compile(r"@[0-9a-f]{8}\b")
 GENERIC_NAME = re.compile(r"(?i)(image|img|photo|picture|data|dataset)s?")
 """Such a name of a data set says nothing, unless it tells several data sets apart."""
 
@@ -25,6 +27,7 @@ class Subject(NamedTuple):
         selections: How the commands have chosen the images.
         caveats: What a reader would not expect of the images. `images` ends with them.
         precision: A phrase such as "in mixed precision", or an empty string if all rows are fp32.
+        shown_models: The models for a caption, as `shorten_model` names them.
         is_incomplete: Whether requested rows are missing, which `images` also says.
     """
 
@@ -34,6 +37,7 @@ class Subject(NamedTuple):
     selections: UsedSelections = UsedSelections({})
     caveats: Sequence[str] = ()
     precision: str = ""
+    shown_models: str = ""
     is_incomplete: bool = False
 
     @classmethod
@@ -61,10 +65,11 @@ class Subject(NamedTuple):
         return cls(
             models=join_words([group.name.model for group in groups]),
             targets=join_words([describe_target(group.settings.stored) for group in groups], "or"),
-            images=images + "".join(f" ({caveat})" for caveat in caveats),
+            images=images + "".join(f" ({_drop_advice(caveat)})" for caveat in caveats),
             selections=selections,
             caveats=caveats,
             precision=precision if precisions - {"fp32"} else "",
+            shown_models=join_words([shorten_model(scored_rows, x.name.model) for x in groups]),
             is_incomplete=is_incomplete,
         )
 
@@ -72,7 +77,22 @@ class Subject(NamedTuple):
     def text(self) -> str:
         """The sentence with which a caption begins."""
         precision = f", computed {self.precision}" if self.precision else ""
-        return f"Results for {self.models}, explaining {self.targets}, on {self.images}{precision}."
+        models = self.shown_models
+        return f"Results for {models}, explaining {self.targets}, on {self.images}{precision}."
+
+
+def shorten_model(scored_rows: ScoredRows, model: str) -> str:
+    """Name a model without the hash of its weights, if that or its file's name tells it apart."""
+    files = {x.name.model: x.settings.stored.model.get("weights") for x in scored_rows.groups}
+    plain = {name: WEIGHTS_HASH.sub("", name) for name in files}
+    with_files = {
+        name: f"{plain[name]} ({posixpath.basename(str(file).partition('?')[0])})"
+        for name, file in files.items()
+    }
+    for names in (plain, with_files) if files[model] else (plain,):
+        if list(names.values()).count(names[model]) == 1:
+            return names[model]
+    return model
 
 
 def format_image_range(counts: Sequence[int]) -> str:
@@ -83,3 +103,8 @@ def format_image_range(counts: Sequence[int]) -> str:
 
 def _name_dataset(name: str) -> str:
     return f"the data set named {name}" if GENERIC_NAME.fullmatch(name) else name
+
+
+def _drop_advice(caveat: str) -> str:
+    """Remove a caveat's last clause, which names a setting, and does not belong in a caption."""
+    return caveat.rpartition("; ")[0] or caveat

@@ -15,6 +15,7 @@ from ...analysis.statistics.bootstrap import Band
 from ...analysis.statistics.intervals import Interval
 from ...analysis.statistics.means import Sample, count_distinct, estimate_means
 from ...attribution.methods.base import Method, MethodTraits
+from ...attribution.metrics.measures import UNIT_RANGE
 from ...core.components.limits import AUC_COLUMNS, NORMALISED_AUC
 from ...studies.base import AggregationOptions
 from ...studies.base.titles import LABEL_HEADINGS
@@ -122,6 +123,7 @@ class GroupSummarizer:
         options: AggregationOptions,
     ):
         self.rows = scored_rows
+        self._values = columns
         self._columns = dict(columns)
         self._extra_columns = extra_columns
         self._options = options
@@ -136,6 +138,13 @@ class GroupSummarizer:
         self._means: dict[tuple[Groups, str], Interval] = {}
         self.curves: CurveReadings | None = None
         self._update_summaries(RESULT_COLUMNS)
+
+    def select_rows(self, rows: ScoredRows) -> GroupSummarizer:
+        """Summarise the same groups as far as the tables need it, if other rows count."""
+        summarizer = GroupSummarizer(rows, self._values, self._extra_columns, self._options)
+        if self.curves and self._options.quantity not in self._values:
+            summarizer.add_curves(self.curves)
+        return summarizer
 
     def add_curves(self, curves: CurveReadings) -> None:
         """Include the values that were read off the curves."""
@@ -228,11 +237,16 @@ class GroupSummarizer:
         n_units = count_distinct(cluster_n)
         for column in columns:
             values_n = self._columns[column][row_n]
+            within = (
+                UNIT_RANGE if column in UNIT_RANGE_COLUMNS else groups[0].get_value_range(column)
+            )
             if column in PARTIAL_COLUMNS:
                 defined = np.flatnonzero(np.isfinite(values_n))
-                yield Sample(values_n[defined], cluster_n[defined], min(len(defined), n_units))
+                yield Sample(
+                    values_n[defined], cluster_n[defined], min(len(defined), n_units), within
+                )
             else:
-                yield Sample(values_n.astype(np.float32), cluster_n, n_units)
+                yield Sample(values_n.astype(np.float32), cluster_n, n_units, within)
 
     def _collect_means(self, groups: Groups, columns: Sequence[str]) -> dict[str, float]:
         """Return the summary columns with the means and interval bounds of these groups.

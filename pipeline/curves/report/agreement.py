@@ -54,7 +54,7 @@ def _build_table(table: MetricTable, agreements: Sequence[Agreement]) -> Table:
     if any(math.isnan(x.tau) for x in agreements):
         caption += " There is no value if all methods tie."
     headings = ["metric", *(f"({number})" for number in range(1, len(columns)))]
-    text = Table(headings, list_rows(" "), caption, is_wide=True, subject=table.subject)
+    text = Table(headings, list_rows(" "), caption, subject=table.subject)
     paper = replace(text, rows=list_rows("\n")) if len(columns) > MAX_WIDE_COLUMNS + 1 else None
     return replace(text, records=[_build_record(table, x) for x in agreements], for_paper=paper)
 

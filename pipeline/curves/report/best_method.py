@@ -68,8 +68,8 @@ class BestMethod:
         too_few = self._explain_too_few_images()
         tied = [rival.name for rival in self.rivals if rival.is_tied and rival.row["difference"]]
         if equal := [rival.name for rival in self.rivals if not rival.row["difference"]]:
-            outcome = f"is no better than {', '.join(equal)} on these images"
-            doubt = too_few or f"nor can it be told apart from {', '.join(tied)}" * bool(tied)
+            outcome = f"is no better than {_join_names(equal)} on these images"
+            doubt = too_few or f"nor can it be told apart from {_join_names(tied)}" * bool(tied)
             return f"{outcome}; {doubt}" if doubt else outcome
         if too_few:
             return f"is ahead on these images only; {too_few}"
@@ -79,8 +79,8 @@ class BestMethod:
         beaten = [rival.name for rival in self.rivals if not rival.is_tied]
         if len(self.column.content.scored_cells) - 1 == len(beaten) > MAX_NAMED_METHODS:
             return f"is better than all {len(beaten)} others"
-        outcome = f"is better than {join_words(beaten)}" if beaten else "is ahead on these images"
-        return outcome + f", but cannot be told apart from {join_words(tied)} yet" * bool(tied)
+        outcome = f"is better than {_join_names(beaten)}" if beaten else "is ahead on these images"
+        return outcome + f", but cannot be told apart from {_join_names(tied)} yet" * bool(tied)
 
     @property
     def conclusion(self) -> str:
@@ -134,6 +134,11 @@ class BestMethod:
             f"{n_clusters} clusters are too few or too unequal for a conclusion, which needs at "
             f"least {minimum} of equal size"
         )
+
+
+def _join_names(names: Sequence[str]) -> str:
+    """List some methods, with semicolons if a name such as `rise, blur` has a comma."""
+    return "; ".join(names) if any(", " in name for name in names) else join_words(names)
 
 
 def find_best_methods(aggregate: CurvesAggregate, columns: TableColumns) -> list[BestMethod]:

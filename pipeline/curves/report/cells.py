@@ -2,10 +2,10 @@
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import replace
 
 from ...analysis.report.document import AnyBlock, Output, TableBlock, Text
 from ...analysis.report.file_names import number_stems, slugify_distinctly
+from ...analysis.report.score_tables import Label, Layout, MarkedValue, Score, ScoreTable
 from ...analysis.report.tables import (
     Record,
     Table,
@@ -18,18 +18,28 @@ from ...runtime.sweep.definition import get_group_name
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.cell_index import CellIndex, CellOptions
 from ..analysis.cell_rankings import CellRanking, MethodPair
-from ..analysis.cells import MetricRankings
+from ..analysis.cells import Cell, MetricRankings
 from ..analysis.columns import GridCell
 from ..analysis.magnitudes import describe_magnitudes, mark_magnitudes
 from .best_method import DOES_NOT_BEAT_CONTROLS
 from .column_titles import build_column_titles
-from .marks import ARROWS, CONTROL_ROW, MarkedValue, build_marked_table, explain_missing_marks
+from .marks import (
+    ACROSS_COLUMNS_NOTE,
+    ARROWS,
+    CONTROL_ROW,
+    IMAGES_ROW,
+    WEAK_NOTE,
+    explain_missing_marks,
+    format_best_control,
+    format_cell,
+)
 from .metric_table import MetricTable, describe_empty_heatmaps, describe_gap, shows_main_table
 from .table_columns import TableColumns
 
 MAX_LISTED = 3
 MAX_WIDE_CELLS = 5
 """With more cells, a paper's table has each interval below its mean."""
+MEAN_RANK_COLUMN = Label("mean rank")
 Cells = frozenset[CellOptions]
 _Note = tuple[str, str, str]
 """A method, the title of a column, and a sentence. The title may be empty."""
@@ -58,9 +68,9 @@ def build_cell_blocks(aggregate: CurvesAggregate) -> dict[str, AnyBlock]:
             _build_table(aggregate, metric, title),
             outputs | Output.FILES,
             heading="Methods by cells" + f": {title}" * (len(metrics) > 1),
-            n_label_columns=1 + metric.has_curve,
+            may_continue=True,
         )
-        conclusions = "\n".join(_iter_conclusions(metric))
+        conclusions = "\n".join(iter_ranking_verdicts(metric))
         blocks[f"{stem}/verdict"] = Text(conclusions, outputs, style="verdict")
         reversals = (_describe_reversals(x, aggregate.styles.format_title) for x in metric.rankings)
         text = "\n".join(filter(None, reversals))
@@ -72,12 +82,14 @@ def list_cell_records(metric: MetricRankings) -> list[Record]:
     """Return the unformatted values, with one record for each objective and method."""
     records = []
     for ranking in metric.rankings:
+        marked = {cell.name: _find_marked_results(cell, ranking) for cell in metric.cells}
         for method in ranking.methods:
             record: Record = {"method": method, "objective": ranking.objective}
-            for cell, results in ranking.results.items():
+            for cell, results in marked.items():
                 if result := results.get(method):
-                    numbers = {"value": result.mean, "low": result.low, "high": result.high}
+                    numbers: Record = {"value": result.mean, "low": result.low, "high": result.high}
                     numbers |= {"rank": ranking.get_rank(cell, method), "n": result.n}
+                    numbers["mark"] = result.mark
                     record |= {f"{name}/{cell}": number for name, number in numbers.items()}
             records.append(record | {"mean_rank": ranking.mean_ranks.get(method)})
     return records
@@ -97,66 +109,81 @@ def name_metric(aggregate: CurvesAggregate, metric: MetricRankings) -> str:
 
 
 def _build_table(aggregate: CurvesAggregate, metric: MetricRankings, title: str) -> Table:
-    """Build a row for each curve and method. The marks compare only within a cell."""
+    """Build a row for each curve and method. Each mean has the marks of its main table."""
     is_folded = any(grid.controls for grid in aggregate.metric_grids)
     has_mean_rank = any(ranking.mean_ranks for ranking in metric.rankings)
-    rows, ruled_rows = [], []
+    columns = {
+        cell.name: [x.columns[cell.name] for x in metric.rankings if cell.name in x.columns]
+        for cell in metric.cells
+    }
+    headings = {
+        name: Label(name, signs=mark_magnitudes(x for column in own for x in column.summaries))
+        for name, own in columns.items()
+    }
+    scores = []
     for ranking in metric.rankings:
-        curve = [f"{ranking.objective}{_choose_arrow(ranking)}"] * metric.has_curve
+        curve = Label(str(ranking.objective), signs=_choose_arrow(ranking))
         for name, values, mean_rank in _iter_lines(aggregate, metric, ranking, is_folded=is_folded):
-            rows.append([name, *curve, *values, *[format_number(mean_rank, ".2f")] * has_mean_rank])
-        ruled_rows.append(len(rows))
-    columns = [
-        [x.columns[y.name] for x in metric.rankings if y.name in x.columns] for y in metric.cells
-    ]
-    counts = (format_count_range([x.n for y in own for x in y.scored_cells]) for own in columns)
-    rows.append(["images", *[""] * metric.has_curve, *counts, *[""] * has_mean_rank])
+            line = dict(zip(headings.values(), values, strict=True))
+            if has_mean_rank:
+                line[MEAN_RANK_COLUMN] = MarkedValue(format_number(mean_rank, ".2f"))
+            scores += [
+                Score({"method": name, "curve": curve, "cell": heading}, value, block=curve.text)
+                for heading, value in line.items()
+            ]
+    counts = {
+        headings[name]: format_count_range([x.n for column in own for x in column.scored_cells])
+        for name, own in columns.items()
+    }
+    for heading, count in (counts | {MEAN_RANK_COLUMN: ""} if has_mean_rank else counts).items():
+        scores.append(Score({"method": IMAGES_ROW, "cell": heading}, MarkedValue(count)))
 
-    summaries = [[summary for column in own for summary in column.summaries] for own in columns]
-    names = [x.name + mark_magnitudes(own) for x, own in zip(metric.cells, summaries, strict=True)]
     arrow = "" if metric.has_curve else _choose_arrow(metric.rankings[0])
-    legend = [
-        f"Means of {title}{arrow}, compared within each cell.",
-        explain_radius(aggregate.confidence),
-    ]
+    legend = [f"Means of {title}{arrow}.", explain_radius(aggregate.confidence)]
     legend += _describe_unswept_settings(metric)
     if any(0 < len(ranking.mean_ranks) < len(ranking.methods) for ranking in metric.rankings):
         legend.append("The mean rank compares only the methods that every cell has.")
     legend += ["The ranks count all controls."] * (is_folded and has_mean_rank)
-    table = build_marked_table(
-        ["method", *["curve"] * metric.has_curve, *names, *["mean rank"] * has_mean_rank],
-        rows,
-        (legend, explain_missing_marks(column for own in columns for column in own)),
+    legend += [WEAK_NOTE] * is_folded
+    tested = [y for x in metric.rankings for c in metric.cells if (y := c.find_column(x.objective))]
+    ranked = [column for column in tested if column.ranking.marks]
+    caveats = [ACROSS_COLUMNS_NOTE] * (len(set(ranked)) < len(ranked))
+    summaries = (x for own in columns.values() for column in own for x in column.summaries)
+    layout = Layout(rows=["method", *["curve"] * metric.has_curve], columns=["cell"])
+    return ScoreTable(scores, layout).build(
+        legend,
+        [*caveats, *explain_missing_marks(tested)],
         is_narrow=len(metric.cells) > MAX_WIDE_CELLS,
-        is_wide=True,
-        ruled_rows=ruled_rows,
         records=list_cell_records(metric),
-        note=describe_magnitudes(aggregate.styles, (x for own in summaries for x in own)),
+        note=describe_magnitudes(aggregate.styles, summaries),
     )
-    paper = table.for_paper or table
-    heads = [head.replace(", ", ",\n") for head in paper.heads]
-    return replace(table, for_paper=replace(paper, heads=heads, title=paper.title.replace('"', "")))
 
 
 def _iter_lines(
     aggregate: CurvesAggregate, metric: MetricRankings, ranking: CellRanking, *, is_folded: bool
-) -> Iterator[tuple[str, list[MarkedValue], float]]:
+) -> Iterator[tuple[Label, list[MarkedValue], float]]:
     """Yield the name, the value in each cell and the mean rank of each line of one curve."""
     format_title, gap = aggregate.styles.format_title, MarkedValue("-")
-    results = [ranking.results.get(cell.name, {}) for cell in metric.cells]
+    results = [_find_marked_results(cell, ranking) for cell in metric.cells]
     for method in ranking.methods:
         if not (is_folded and method in ranking.controls):
-            values = [MarkedValue.from_cell(x[method]) if method in x else gap for x in results]
-            yield format_title(method), values, ranking.mean_ranks.get(method, math.nan)
+            values = [format_cell(own[method]) if method in own else gap for own in results]
+            name = Label(format_title(method), key=method)
+            yield name, values, ranking.mean_ranks.get(method, math.nan)
     if is_folded and ranking.controls:
         values = []
-        for column in (ranking.columns.get(cell.name) for cell in metric.cells):
-            controls = [x for x in column.scored_cells if x.is_control] if column else []
-            best = column and column.find_best(controls)
-            values.append(
-                MarkedValue.from_controls(best, controls, format_title(best.label)) if best else gap
-            )
-        yield CONTROL_ROW, values, math.nan
+        for cell, own in zip(metric.cells, results, strict=True):
+            controls = [result for result in own.values() if result.is_control]
+            best = ranking.columns[cell.name].find_best(controls) if controls else None
+            name = format_title(best.name.method) if best else ""
+            values.append(format_best_control(best, controls, name) if best else gap)
+        yield Label(CONTROL_ROW), values, math.nan
+
+
+def _find_marked_results(cell: Cell, ranking: CellRanking) -> dict[str, GridCell]:
+    """Return a cell's results by their labels, as the main table has marked them."""
+    whole, results = cell.find_column(ranking.objective), ranking.results.get(cell.name, {})
+    return {label: whole.cells[x.method] for label, x in results.items()} if whole else {}
 
 
 def _describe_unswept_settings(metric: MetricRankings) -> Iterator[str]:
@@ -177,7 +204,7 @@ def _choose_arrow(ranking: CellRanking) -> str:
     return ARROWS[signs.pop()] if len(signs) == 1 else ""
 
 
-def _iter_conclusions(metric: MetricRankings) -> Iterator[str]:
+def iter_ranking_verdicts(metric: MetricRankings) -> Iterator[str]:
     """Say for each curve whether the ranking holds, and which cells cannot be told apart."""
     for ranking in metric.rankings:
         subject = f"For {ranking.objective}, the" if ranking.objective else "The"

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.tables import Table, format_mean, format_number, format_summary_mean
+from ...core.components.limits import OBJECTIVES
 from ...core.system.counts import join_words
-from ..analysis.metric_grid import GridMethod
 from ..analysis.summaries import Summary
 from .best_method import BestMethod
 from .table_columns import TableColumn, TableColumns
@@ -72,31 +72,24 @@ def _build_controls(columns: Sequence[TableColumn]) -> Table:
 
 
 def _build_costs(columns: Sequence[TableColumn]) -> Table:
-    """List the time of each order, and also its passes if the main table adds up two orders."""
+    """List the time of each method, and the passes of each order if the main table adds two."""
     table = columns[0].table
-    orders = [(x, list_orders(x)) for x in table.grid.listed_methods]
-    shows_passes = any(len(summaries) > 1 for _, summaries in orders)
     rows = []
-    for method, summaries in orders:
-        name = table.name_method(method)
-        for summary in summaries:
-            label = f"{name}, {summary['objective']} order" if len(summaries) > 1 else name
-            passes = format_number(summary["evaluations"], ",.0f") if shows_passes else "-"
-            rows.append([label, passes, format_number(summary["seconds"], ".2f")])
-    note = "The seconds are the method's share of the device's time, without the scoring."
-    return Table(
-        ["method", "forward passes per image", "seconds per image"], rows, note=note
-    ).drop_empty_cells()
-
-
-def list_orders(method: GridMethod) -> list[Summary]:
-    """Return a summary for each order that a method computes, from the cell with most images."""
-    by_objective: dict[str, Summary] = {}
-    for cell in sorted(method.cells, key=lambda cell: -cell.n):
-        if cell.n:
-            by_objective.setdefault(cell.summary["objective"], cell.summary)
-    summaries = list(by_objective.values())
-    return summaries if any(map(_has_two_orders, summaries)) else summaries[:1]
+    for method in table.grid.listed_methods:
+        passes = {
+            cell.summary["objective"]: format_number(cell.summary["evaluations"], ",.0f")
+            for cell in sorted(method.cells, key=lambda cell: cell.n)
+            if cell.n and _has_two_orders(cell.summary)
+        }
+        seconds = format_number(method.seconds, ".2f")
+        rows.append([table.name_method(method), seconds, *(passes.get(x, "-") for x in OBJECTIVES)])
+    heads = [
+        "method",
+        "seconds per image",
+        *(f"forward passes of the {x} order" for x in OBJECTIVES),
+    ]
+    note = "The seconds are the share of the device's time for all orders, without the scoring."
+    return Table(heads, rows, note=note).drop_empty_cells()
 
 
 def _has_two_orders(summary: Summary) -> bool:

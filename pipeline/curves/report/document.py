@@ -31,6 +31,7 @@ from .maskings import build_masking_blocks
 from .mean_curves import build_tracker_charts, list_main_curves
 from .metric_table import shows_main_table, suggest_changes
 from .models import build_model_blocks
+from .overview import summarize_sweep
 from .pairs import build_pair_blocks
 from .protocol import describe_protocol
 from .seeds import build_seed_blocks
@@ -112,6 +113,8 @@ def _iter_conclusions(
     ]
     outputs = Output.NONE if aggregate.contrasts else Output.TERMINAL
     yield "conclusion", Text("\n".join(stated), outputs, is_wrapped=False)
+    overview = "\n".join(summarize_sweep(aggregate, best_methods))
+    yield "overview", Text(overview, Output.PAGE | Output.TRACKER, style="verdict")
     notes = "\n".join(list_cell_notes(columns))
     yield "notes", Text(notes, Output.SCREENS | Output.TRACKER, heading="Notes on the cells")
     yield "edits", build_edit_block(columns)

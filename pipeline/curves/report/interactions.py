@@ -28,6 +28,10 @@ UNCOUNTED_REASONS = {
     "other_class": "whose explained class is not predicted",
     "missing": "from an earlier release",
 }
+MEDIANS_NOTE = (
+    "The two medians also count the images that the first {player} decides, which the saving and "
+    "the number of images leave out. The saving is therefore not their difference."
+)
 OLD_ORDERS_NOTE = (
     "Orders from an earlier release lack the comparison with a ranking one by one. To get it, "
     "repeat the run in a new directory."
@@ -191,8 +195,10 @@ def build_interaction_views(
         savings = [summary.overall, *_choose_groups(summary, REPORT_ROWS)]
         rows = [[x.difference.group or ALL_IMAGES, *_format_cells(x)] for x in savings]
         n_hidden = 1 + len(summary.groups) - len(rows)
-        note = f"tables/interactions.csv has {format_count(n_hidden, 'more groups')}."
-        groups = Table(_list_heads(summary.by), rows, note=note if n_hidden else "")
+        notes = [_explain_medians(summary)]
+        if n_hidden:
+            notes.append(f"tables/interactions.csv has {format_count(n_hidden, 'more groups')}.")
+        groups = Table(_list_heads(summary.by), rows, note=" ".join(notes).strip())
         cards = json.dumps(labels | {"images": examples})
         yield InteractionView(
             finding, text, json.dumps(chart), cards, _count_ranges(summary), groups
@@ -238,8 +244,18 @@ def _is_missing(saving: Saving) -> bool:
     return saving.uncounted.missing == saving.difference.n + sum(saving.uncounted)
 
 
+def _name_player(summary: SavingSummary) -> str:
+    return "patch" if summary.group.players_noun == "patches" else "region"
+
+
+def _explain_medians(summary: SavingSummary) -> str:
+    if not summary.overall.uncounted.first_player:
+        return "The saving is taken image by image, so it is not the difference of the medians."
+    return MEDIANS_NOTE.format(player=_name_player(summary))
+
+
 def _describe_uncounted(summary: SavingSummary) -> str:
-    player = "patch" if summary.group.players_noun == "patches" else "region"
+    player = _name_player(summary)
     parts = [
         f"{format_count(count, 'images')} {UNCOUNTED_REASONS[reason].format(player=player)}"
         for reason, count in summary.overall.uncounted._asdict().items()
@@ -259,7 +275,13 @@ def format_saving(saving: Saving) -> str:
 
 
 def _list_heads(first: str) -> list[str]:
-    return [first, "saving", *ORDER_TITLES, "images", "not counted"]
+    return [
+        first,
+        "saving",
+        *(f"median {title}" for title in ORDER_TITLES),
+        "images",
+        "not counted",
+    ]
 
 
 def _format_cells(saving: Saving) -> list[str]:

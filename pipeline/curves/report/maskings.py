@@ -5,13 +5,20 @@ from collections.abc import Callable
 
 from ...analysis.report.document import AnyBlock, Output, TableBlock, Text
 from ...analysis.report.file_names import number_stems
+from ...analysis.report.score_tables import (
+    OPTIMISED_MARK,
+    Label,
+    Layout,
+    MarkedValue,
+    Score,
+    ScoreTable,
+)
 from ...analysis.report.tables import Record, Table, format_interval
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.magnitudes import describe_magnitudes, mark_magnitudes
 from ..analysis.maskings import MaskingComparison, MethodUnderMaskings
 from ..analysis.subject import format_image_range
 from .best_method import DOES_NOT_BEAT_CONTROLS
-from .marks import OPTIMISED_MARK, MarkedValue, build_marked_table
 from .metric_table import shows_main_table
 from .table_columns import TableColumns
 
@@ -66,31 +73,28 @@ def _describe_lead(comparison: MaskingComparison, rival: MethodUnderMaskings) ->
 def _build_table(aggregate: CurvesAggregate, comparison: MaskingComparison, context: str) -> Table:
     """Build a table with a row for each method and a column for each masking."""
     records = [_build_record(comparison, method) for method in comparison.methods]
-    rows = [
-        [
-            aggregate.styles.format_title(method.title),
-            *(
-                MarkedValue(f"{quality:.3f}", is_optimised=name in method.used_maskings)
-                for name, quality in method.quality.items()
-            ),
-            MarkedValue(f"{method.unseen_quality:.3f}", method.mark),
-            format_interval(record, "lead"),
-        ]
-        for method, record in zip(comparison.methods, records, strict=True)
-    ]
+    summaries = [summary for column in comparison.columns for summary in column.summaries]
+    signs, scores = mark_magnitudes(summaries), []
+    for method, record in zip(comparison.methods, records, strict=True):
+        values = {
+            name + signs: MarkedValue(f"{quality:.3f}", is_optimised=name in method.used_maskings)
+            for name, quality in method.quality.items()
+        }
+        values[f"unseen ↑{signs}"] = MarkedValue(f"{method.unseen_quality:.3f}", method.mark)
+        values["behind the best"] = MarkedValue(format_interval(record, "lead"))
+        name = Label(aggregate.styles.format_title(method.title), key=method.title)
+        scores += [Score({"method": name, "masking": Label(x)}, y) for x, y in values.items()]
     images = format_image_range([method.n for method in comparison.methods])
     caption = (
         "Mean of the insertion AUC and of 1 minus the deletion AUC under each masking, on "
         f"{images}{context}. {OPTIMISED_MARK} marks a masking with which the method has found its "
         f"order. The unseen maskings are {' and '.join(comparison.unseen_maskings)}."
     )
-    summaries = [summary for column in comparison.columns for summary in column.summaries]
     caveats = [describe_magnitudes(aggregate.styles, summaries)]
     if any(column.is_estimate for column in comparison.columns):
         caveats.insert(0, "The AUCs are estimates from some points of each curve.")
-    qualities = [name + mark_magnitudes(summaries) for name in (*comparison.maskings, "unseen ↑")]
-    heads, subject = ["method", *qualities, "behind the best"], comparison.subject.text
-    return build_marked_table(heads, rows, ([caption], caveats), records=records, subject=subject)
+    table = ScoreTable(scores, Layout(rows=["method"], columns=["masking"]))
+    return table.build([caption], caveats, records=records, subject=comparison.subject.text)
 
 
 def _build_record(comparison: MaskingComparison, method: MethodUnderMaskings) -> Record:

@@ -1,6 +1,7 @@
 """Draw a few images or mosaics by methods, to show what a table's numbers stand for."""
 
-from collections.abc import Sequence
+import re
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cache
 
@@ -9,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...analysis.report import overlays
-from ...analysis.report.gallery import Gallery
+from ...analysis.report.gallery import Gallery, get_question_key
 from ...analysis.report.grid import Grid, Picture
 from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...analysis.statistics.groups import IMAGE_COLUMNS
@@ -25,6 +26,7 @@ from ..stored_gains import find_gain_map
 from .metric_table import MetricTable
 
 FRAME_COLOUR = (1.0, 0.1, 0.1)
+CLASS_INDEX = re.compile(r" \(\d+\)$")
 MAX_IMAGES = 4
 CLIPPED_PERCENTILES = (1, 99)
 """Without clipping, a few extreme pixels of a gradient would leave all others in one colour."""
@@ -73,7 +75,8 @@ def _build_grid(
     """Arrange lines that each have a row of an image, its pixels, and each method's picture."""
     rows = []
     for row, pixels_HWC, pictures in lines:
-        target = gallery.get_image_reader(row).format_row_classes(row).get("target", "")
+        classes = gallery.get_image_reader(row).format_row_classes(row)
+        target = "\n".join(filter(None, [classes.get("target"), describe_mistake(row, classes)]))
         rows.append(
             [Picture(pixels_HWC, target), *(x if x is None else Picture(x) for x in pictures)]
         )
@@ -83,6 +86,15 @@ def _build_grid(
         column_titles=["image", *map(table.name_method, table.grid.listed_methods)],
         row_titles=[row["key"] for row, _, _ in lines],
     )
+
+
+def describe_mistake(row: GalleryRow, classes: Mapping[str, str]) -> str:
+    """Say that a classifier's prediction is wrong, with the class that the target does not name."""
+    if row["label"] in (None, row["prediction"]) or any(get_question_key(row)):
+        return ""
+    is_label_explained = row["target"] == row["label"]
+    name = CLASS_INDEX.sub("", classes.get("predicted" if is_label_explained else "label", ""))
+    return f"wrongly predicted as {name}" if is_label_explained else f"wrong, the label is {name}"
 
 
 def select_example_rows(

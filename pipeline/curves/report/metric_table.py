@@ -3,12 +3,12 @@
 import math
 import re
 import textwrap
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from itertools import zip_longest
 
 from ...analysis.report.file_names import number_stems
+from ...analysis.report.score_tables import Label, Layout, MarkedValue, Score, ScoreTable
 from ...analysis.report.tables import (
     Record,
     Table,
@@ -25,7 +25,15 @@ from ..analysis.columns import GridCell
 from ..analysis.magnitudes import describe_magnitudes, mark_magnitudes
 from ..analysis.metric_grid import GridMethod, MetricGrid
 from .column_titles import build_column_titles
-from .marks import ARROWS, CONTROL_ROW, MarkedValue, build_marked_table, explain_missing_marks
+from .marks import (
+    ARROWS,
+    CONTROL_ROW,
+    CONTROLS_NOTE,
+    WEAK_NOTE,
+    explain_missing_marks,
+    format_best_control,
+    format_cell,
+)
 
 WIDE_HEADING_WIDTH = 21
 MIN_HEADING_WIDTH = 7
@@ -96,7 +104,7 @@ class MetricTable:
 
     def build_files(self) -> Table:
         """Build the table that is written as text, CSV, Markdown and LaTeX."""
-        text, paper = map(self._wrap_headings, (self._table, self.for_paper))
+        text, paper = self._wrap_headings(self._table), self.for_paper
         finding = self.describe_controls()
         text = replace(text, title=_join(self.subject, text.title, finding, *self.list_notes()))
         paper = replace(
@@ -163,29 +171,42 @@ class MetricTable:
     @cached_property
     def _table(self) -> Table:
         """All cells, below headings that are not wrapped yet."""
-        methods, has_controls = self.grid.listed_methods, bool(self.grid.controls)
-        names = [*map(self.name_method, methods), *[CONTROL_ROW] * has_controls]
-        columns: list[tuple[str, Sequence[str | MarkedValue]]] = [("method", names)]
+        layout = Layout(rows=["method"], columns=["metric"])
+        return ScoreTable(list(self._iter_scores()), layout).build(
+            list(self._explain_means()),
+            list(self._explain_caveats()),
+            is_narrow=len(self.grid.columns) > MAX_WIDE_COLUMNS,
+        )
+
+    def _iter_scores(self) -> Iterator[Score]:
+        """Yield each column: its means, any published values, and at last the passes."""
+        methods = self.grid.listed_methods
         for index, column in enumerate(self.grid.columns):
             cells = [method.cells[index] for method in methods]
             heading = self.titles[index] + ARROWS[column.sign] + mark_magnitudes(column.summaries)
-            columns.append(
-                (heading, [*map(MarkedValue.from_cell, cells), *self._fold_controls(index)])
+            yield from self._list_column(
+                Label(heading), map(format_cell, cells), self._fold_controls(index)
             )
             published = [cell.summary.get("published_auc_probability", math.nan) for cell in cells]
             if column.objective and not all(map(math.isnan, published)):
-                texts = [format_number(value, ".4f") for value in published]
-                columns.append((f"published {column.objective}", texts))
-        passes = [format_number(method.forwards, ",.0f") for method in methods]
-        columns.append(("forward passes per image", passes + ["0"] * has_controls))
-        return build_marked_table(
-            [heading for heading, _ in columns],
-            list(zip_longest(*(values for _, values in columns), fillvalue="")),
-            (list(self._explain_means()), list(self._explain_caveats())),
-            is_narrow=len(self.grid.columns) > MAX_WIDE_COLUMNS,
-            is_wide=True,  # Even one metric with its costs is too wide for half a page.
-            ruled_rows=[len(methods)] * has_controls,
-        )
+                yield from self._list_column(
+                    Label(f"published {column.objective}", key=f"published {heading}"),
+                    (MarkedValue(format_number(value, ".4f")) for value in published),
+                    MarkedValue(""),
+                )
+        passes = (MarkedValue(format_number(method.forwards, ",.0f")) for method in methods)
+        yield from self._list_column(Label("forward passes per image"), passes, MarkedValue("0"))
+
+    def _list_column(
+        self, heading: Label, values: Iterable[MarkedValue], control: MarkedValue
+    ) -> list[Score]:
+        """Label the value of each listed method, and that of the controls if they have a line."""
+        scores = [
+            Score({"method": Label(self.name_method(x), key=x.title), "metric": heading}, value)
+            for x, value in zip(self.grid.listed_methods, values, strict=True)
+        ]
+        labels = {"method": Label(CONTROL_ROW), "metric": heading}
+        return scores + [Score(labels, control, block=CONTROL_ROW)] * bool(self.grid.controls)
 
     def _wrap_headings(self, table: Table) -> Table:
         is_roomy = len(self.grid.columns) <= MAX_WIDE_COLUMNS
@@ -193,12 +214,12 @@ class MetricTable:
         columns = zip(table.heads, *table.rows, strict=True)
         return replace(table, heads=[_wrap_heading(head, cells, width) for head, *cells in columns])
 
-    def _fold_controls(self, index: int) -> list[str | MarkedValue]:
-        """Return a column's cell in the line of the controls, if the table has that line."""
+    def _fold_controls(self, index: int) -> MarkedValue:
+        """Return a column's cell in the line of the controls."""
         if not (best := self.grid.find_best_control(index)):
-            return ["-"] * bool(self.grid.controls)
+            return MarkedValue("-")
         cells = (control.cells[index] for control in self.grid.controls)
-        return [MarkedValue.from_controls(best.cells[index], cells, self.name_method(best))]
+        return format_best_control(best.cells[index], cells, self.name_method(best))
 
     def _explain_means(self) -> Iterator[str]:
         cells = [cell for method in self.grid.listed_methods for cell in method.cells]
@@ -215,8 +236,7 @@ class MetricTable:
         if points := " or ".join(map(str, self.grid.curve_points)):
             yield f"The estimates use about {points} points of each curve."
         if self.grid.controls:
-            yield "Controls are heatmaps that ignore the model, such as a spot in the centre."
-            yield "Parentheses mark a method that paired tests cannot show to beat every control."
+            yield from (CONTROLS_NOTE, WEAK_NOTE)
 
     def _explain_caveats(self) -> Iterator[str]:
         yield from explain_missing_marks(self.grid.columns)

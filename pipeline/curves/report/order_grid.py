@@ -10,19 +10,21 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import batched
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from matplotlib.figure import Figure
 
 from ...analysis.report import GalleryEntry, figures, overlays
+from ...analysis.report.content import ImageView
 from ...analysis.report.grid import ColourBar, Grid, Picture
 from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...analysis.report.method_styles import MethodStyles
 from ...core.components.metric_settings import DEFAULT_METRIC
 from ...inference.game import OBJECTIVES
+from ...runtime.sweep.cell_names import name_cells
 from .gallery_tiles import OrderGallery, compute_step_heatmap, curve_follows_order, get_flip
-from .method_pictures import draw_heatmap
+from .method_pictures import CLASS_INDEX, describe_mistake, draw_heatmap
 
 STEP_COLORMAP = "plasma_r"
 STEP_OPACITY = 0.55
@@ -31,10 +33,14 @@ PAGE_HEIGHT_INCHES = 8.5
 PICTURES_HEIGHT_INCHES = 7.4
 """The part of that height that the headings and the colour bar leave."""
 MIN_IMAGES_PER_PAGE = 10
-CLASS_INDEX = re.compile(r" \(\d+\)$")
 
-Line = tuple[str, Mapping[str, GalleryRow]]
-"""The class of an image, and its cells by their title."""
+
+class Line(NamedTuple):
+    """One image as one model sees it. `note` stands above the image, and `cells` have titles."""
+
+    title: str
+    note: str
+    cells: Mapping[str, GalleryRow]
 
 
 def select_drawn_rows(rows: Sequence[GalleryRow], gallery: OrderGallery) -> list[GalleryRow]:
@@ -81,11 +87,14 @@ def draw_order_grids(
 ) -> Iterator[tuple[str, Figure]]:
     """Yield the file name and the figure of each grid.
 
-    The entries come from `build_cells`. `methods` replaces the usual order of the columns.
+    The entries come from `build_cells`. `methods` replaces the usual order of the columns. If the
+    entries have several models, each line names its own.
     """
+    models = list(dict.fromkeys(view.model for entry in entries for view in entry.views))
+    model_names = dict(zip(models, name_cells([{"model": x} for x in models]), strict=True))
     for kind in (*OBJECTIVES, "heatmap"):
         lines = [
-            (CLASS_INDEX.sub("", view.classes.get("target", entry.key)), cells)
+            _build_line(entry, view, cells, model_names[view.model] if models[1:] else "")
             for entry in entries
             for view in entry.views
             if (cells := _select_cells(view.items, kind))
@@ -99,6 +108,16 @@ def draw_order_grids(
             figure = figures.draw_figure([grid], min(width_inches, fitting_inches))
             figure.set_figheight(min(figure.get_figheight(), PAGE_HEIGHT_INCHES))
             yield f"{kind}_grid" + f"_{number}" * (number > 1), figure
+
+
+def _build_line(
+    entry: GalleryEntry, view: ImageView, cells: Mapping[str, GalleryRow], model: str
+) -> Line:
+    target = CLASS_INDEX.sub("", view.classes.get("target", entry.key))
+    mistake = describe_mistake(next(iter(cells.values())), view.classes)
+    if not model:
+        return Line(target, mistake, cells)
+    return Line(model, "\n".join(filter(None, [target, mistake])), cells)
 
 
 def _select_cells(cells: Sequence[Any], kind: str) -> dict[str, GalleryRow]:
@@ -115,24 +134,29 @@ def _select_cells(cells: Sequence[Any], kind: str) -> dict[str, GalleryRow]:
 def _sort_titles(lines: Sequence[Line], kind: str, methods: Sequence[str]) -> list[str]:
     """Order the columns as `methods`, and else by the steps that they need.
 
-    Among heatmaps, the controls come last, which make no forward pass.
+    Among heatmaps, the controls come last, which make no forward pass. The variants of a method
+    stand together, in the order of their numbers.
     """
+    all_cells = [cell for line in lines for cell in line.cells.values()]
+    method_by_title = {title: x["method"] for line in lines for title, x in line.cells.items()}
 
-    def rank(title: str) -> tuple[int, float, str]:
-        cells = [cells[title] for _, cells in lines if title in cells]
+    def rank(title: str) -> tuple[int, float, str, list[float], str]:
+        method = method_by_title[title]
+        cells = [cell for cell in all_cells if cell["method"] == method]
         usual = np.mean(
             [not x["evaluations"] if kind == "heatmap" else x["n_steps"] for x in cells]
         )
-        return methods.index(cells[0]["method"]) if methods else 0, float(usual), title
+        numbers = list(map(float, re.findall(r"(?<==)-?\d+(?:\.\d+)?", title)))
+        return methods.index(method) if methods else 0, float(usual), method, numbers, title
 
-    return sorted({title for _, cells in lines for title in cells}, key=rank)
+    return sorted(method_by_title, key=rank)
 
 
 def _build_grid(
     lines: Sequence[Line], titles: Sequence[str], kind: str, styles: MethodStyles
 ) -> Grid:
     """Put each image before its heatmaps, or before its steps for an objective."""
-    all_cells = [cell for _, cells in lines for cell in cells.values()]
+    all_cells = [cell for line in lines for cell in line.cells.values()]
     last_step = max(2, *(int(cell["step_HW"].max()) for cell in all_cells))
     label = f"step of {kind}"
     if all(map(curve_follows_order, all_cells)):
@@ -142,14 +166,14 @@ def _build_grid(
         return Picture(cell["heatmap_HWC"]) if kind == "heatmap" else _draw_steps(cell, last_step)
 
     rows = [
-        [Picture(next(iter(cells.values()))["pixels_HWC"])]
+        [Picture(next(iter(cells.values()))["pixels_HWC"], note)]
         + [draw(cells[title]) if title in cells else None for title in titles]
-        for _, cells in lines
+        for _, note, cells in lines
     ]
     return Grid(
         rows,
         column_titles=["input", *map(styles.format_title, titles)],
-        row_titles=[class_name for class_name, _ in lines],
+        row_titles=[line.title for line in lines],
         colour_bar=None if kind == "heatmap" else ColourBar(STEP_COLORMAP, last_step, label),
     )
 

@@ -22,12 +22,19 @@ from ...studies.base.statement import (
 )
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.comparisons import TOO_FEW_IMAGES
-from ..analysis.metric_grid import MetricGrid
+from ..analysis.metric_grid import GridMethod, MetricGrid
 from ..analysis.scored_rows import GroupLabels
 from .assumptions import list_results, state_table
 from .further_settings import list_further_settings
 from .metric_sentences import describe_metrics, describe_settings
 from .metric_table import MetricTable
+
+TESTS_NOTE = (
+    "Each pair of methods in a column had one two-sided t test, widened for skewness and for few "
+    "images, from which all tables take their marks. A method that beat all others needed no "
+    "further correction, and one that beat all controls had Holm's for the number of methods. "
+    "Otherwise, any pairs with a control had Bonferroni's correction, and the rest had Holm's."
+)
 
 
 def describe_protocol(aggregate: CurvesAggregate, table: MetricTable) -> str:
@@ -35,12 +42,18 @@ def describe_protocol(aggregate: CurvesAggregate, table: MetricTable) -> str:
 
     A second line lists the settings that the sentences leave out.
     """
-    grid, names = table.grid, list(map(table.name_method, table.grid.listed_methods))
+    grid, variants = table.grid, _list_variants(table)
     results, statement = list_results(grid), state_table(aggregate, grid)
     stored = results[0].description.stored
     software = f"Pixel Quorum {stored.versions.get('pixel-quorum', '')}"
+    names = join_words(list(variants))
     sentences = [
-        f"We evaluated {join_words(names)} on {grid.subject.images} with {software.strip()}.",
+        f"We evaluated {names} on {grid.subject.images} with {software.strip()}.",
+        *(
+            f"{name} had {len(own)} variants ({'; '.join(own)})."
+            for name, own in variants.items()
+            if len(own) > 1
+        ),
         *_describe_images(grid, results),
         *_describe_model(statement, stored),
         *_describe_explanations(aggregate, grid, statement),
@@ -51,6 +64,23 @@ def describe_protocol(aggregate: CurvesAggregate, table: MetricTable) -> str:
     ]
     settings = list_further_settings(results, aggregate.options)
     return f"{' '.join(sentences)}\n{settings}"
+
+
+def _list_variants(table: MetricTable) -> dict[str, list[str]]:
+    """Return what tells the rows of each method apart, by the method's display name."""
+    variants: dict[str, list[str]] = {}
+    for method in table.grid.listed_methods:
+        name, _, variant = table.grid.shorten_title(method).partition(", ")
+        variants.setdefault(table.aggregate.styles.format_title(name), []).append(
+            variant or "default"
+        )
+    return variants
+
+
+def _name_in_sentence(aggregate: CurvesAggregate, grid: MetricGrid, method: GridMethod) -> str:
+    """Name a row without the comma that would make a variant look like a further method."""
+    name, _, variant = grid.shorten_title(method).partition(", ")
+    return aggregate.styles.format_title(name) + f" [{variant}]" * bool(variant)
 
 
 def _describe_images(grid: MetricGrid, results: Sequence[NamedResult]) -> Iterator[str]:
@@ -93,7 +123,7 @@ def _describe_explanations(
     masked: dict[tuple[str, ...], list[str]] = {}
     arguments: list[str] = []
     for method in grid.listed_methods:
-        name = aggregate.styles.format_title(grid.shorten_title(method))
+        name = _name_in_sentence(aggregate, grid, method)
         if row := next((cell.summary for cell in method.cells if cell.summary), None):
             stored = aggregate.settings[row["fingerprint"]].stored
             by_output.setdefault(stored.get_explained_output(row["fingerprint"]), []).append(name)
@@ -121,6 +151,10 @@ def _describe_explanations(
 
 def _describe_readings(aggregate: CurvesAggregate, grid: MetricGrid) -> Iterator[str]:
     """Say how the metrics have read the results of the methods."""
+    metrics = [column.stored_metric for column in grid.columns if column.over]
+    reads_means = any(not metric.ranks_pixels for metric in metrics)
+    if reads_means and any(has_pooled_heatmap(method.component) for method in grid.methods):
+        yield "Unless stated otherwise, a heatmap ranked the parts of an image by its mean in each."
     if any(column.stored_metric.smooths_heatmaps for column in grid.columns):
         has_heatmap = [has_pooled_heatmap(method.component) for method in grid.methods]
         if any(has_heatmap):
@@ -156,7 +190,7 @@ def _describe_player_maps(aggregate: CurvesAggregate, grid: MetricGrid) -> Itera
                 if column.stored_metric.reads_peak:
                     points_at_middle |= not has_pooled_heatmap(method.component)
                 else:
-                    titles[aggregate.styles.format_title(grid.shorten_title(method))] = None
+                    titles[_name_in_sentence(aggregate, grid, method)] = None
     if titles:
         yield (
             f"Where magnitudes matter, each patch of {join_words(list(titles))} had the share of "
@@ -169,7 +203,8 @@ def _describe_player_maps(aggregate: CurvesAggregate, grid: MetricGrid) -> Itera
 
 def _describe_intervals(grid: MetricGrid, confidence: float) -> Iterator[str]:
     if grid.n_images < MIN_UNITS:
-        yield f"We report means with {100 * confidence:g}% bootstrap intervals."
+        level = f"{100 * confidence:g}%"
+        yield f"We report means with {level} bootstrap intervals, widened for few images."
     else:
         yield (
             f"We report means with {100 * confidence:g}% intervals, from a normal approximation "
@@ -193,9 +228,15 @@ def _describe_tests(aggregate: CurvesAggregate, table: MetricTable) -> Iterator[
             f"For {columns}, we compared the methods with {reference} by paired tests on the same "
             "images, with a correction for multiple comparisons within each column."
         )
+    if tested:
+        yield TESTS_NOTE
     optimised: dict[str, list[str]] = {}
     for index, column in enumerate(grid.columns):
-        searches = [table.name_method(x) for x in grid.methods if x.cells[index].is_optimised]
+        searches = [
+            _name_in_sentence(aggregate, grid, x)
+            for x in grid.methods
+            if x.cells[index].is_optimised
+        ]
         if searches and len(column.scored_cells) > 1 and not column.ranking.is_fair:
             optimised.setdefault(join_words(searches), []).append(titles[column.labels])
     for searches, own in optimised.items():
@@ -204,8 +245,4 @@ def _describe_tests(aggregate: CurvesAggregate, table: MetricTable) -> Iterator[
         controls = {MethodTraits(x.component).description or x.title for x in grid.controls}
         yield f"The controls, which do not use the model, were {join_words(sorted(controls))}."
     if grid.controls and any(x.beats_controls is not None for y in grid.methods for x in y.cells):
-        yield (
-            "A method beats them if paired tests show it to be better than each, at the "
-            f"{100 - 100 * aggregate.confidence:g}% level after Holm's correction for the number "
-            "of methods."
-        )
+        yield "A method beats them if these tests show it to be better than each."

@@ -37,6 +37,7 @@ from .method_pictures import draw_images_by_methods, draw_mosaics_by_methods
 from .metric_table import shows_main_table
 from .pair_links import LINKS_LEGEND
 from .pairs import PairView, build_pair_views
+from .paper_tables import PaperTableBlock
 from .steps import explain_sufficiency, state_sufficiency
 from .table_columns import TableColumns
 from .tables import (
@@ -172,7 +173,7 @@ def _render_html(
         Path(__file__).with_name("section.html"),
         document=document,
         tables=columns.tables,
-        paper_tables=aggregate.paper_tables,
+        paper_stems=[x for x, block in document.items() if isinstance(block, PaperTableBlock)],
         heading_terms=explain_headings(column.heading for column in columns),
         shows_main_table=shows_main_table,
         verdicts=[best for best in best_methods if best.is_stated],

@@ -49,7 +49,7 @@ def build_seed_blocks(aggregate: CurvesAggregate, columns: TableColumns) -> dict
         rows,
         " ".join([CAPTION, *notes]),
         records=[_build_record(aggregate, tables, entry) for entry in deviations],
-        is_wide=True,
+        n_label_columns=headings.index("method") + 1,
         ruled_rows=list(accumulate(map(len, blocks.values())))[:-1],
     )
     outputs = Output.FILES | Output.PAGE | Output.TRACKER

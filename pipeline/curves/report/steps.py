@@ -1,11 +1,12 @@
 """Say how many players are enough for the model's decision, and how many each method needs."""
 
 from ...analysis.report.document import Output, TableBlock
+from ...analysis.report.score_tables import Label, Layout, MarkedValue, Score, ScoreTable
 from ...core.system.counts import format_count
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.columns import GridColumn
 from ..analysis.sufficiency import Sufficiency
-from .marks import ARROWS, MarkedValue, build_marked_table, explain_missing_marks
+from .marks import ARROWS, IMAGES_ROW, explain_missing_marks
 from .metric_table import MetricTable
 from .table_columns import TableColumns
 
@@ -32,18 +33,24 @@ def build_step_blocks(aggregate: CurvesAggregate, columns: TableColumns) -> dict
 
 def _build_block(table: MetricTable, steps: dict[int, tuple[str, GridColumn]]) -> TableBlock:
     """`steps` has the title and the steps of some columns of the main table, by their indices."""
-    rows: list[list[str | MarkedValue]] = []
+    headings = {
+        index: Label(f"steps needed, {title}", key=str(index), signs=ARROWS[column.sign])
+        for index, (title, column) in steps.items()
+    }
+    scores = []
     for method in table.grid.methods:
-        cells = [column.cells.get(method.cells[i].method) for i, (_, column) in steps.items()]
-        values = (MarkedValue(f"{x.mean:.1f}", x.mark, x.is_optimised) if x else "-" for x in cells)
-        rows += [[table.name_method(method), *values]] * any(cells)
-    counts = (max(column.ranking.scores.counts.values()) for _, column in steps.values())
-    heads = (f"steps needed, {title}{ARROWS[column.sign]}" for title, column in steps.values())
-    content = build_marked_table(
-        ["method", *heads],
-        [*rows, ["images", *map(str, counts)]],
-        ([CAPTION], explain_missing_marks(column for _, column in steps.values())),
-        ruled_rows=[len(rows)],
+        name = Label(table.name_method(method), key=method.title)
+        cells = {i: column.cells.get(method.cells[i].method) for i, (_, column) in steps.items()}
+        for index, x in cells.items() if any(cells.values()) else ():
+            value = MarkedValue(f"{x.mean:.1f}", x.mark, x.is_optimised) if x else MarkedValue("-")
+            scores.append(Score({"method": name, "curve": headings[index]}, value))
+    for index, (_, column) in steps.items():
+        count = MarkedValue(str(max(column.ranking.scores.counts.values())))
+        scores.append(
+            Score({"method": IMAGES_ROW, "curve": headings[index]}, count, block="images")
+        )
+    content = ScoreTable(scores, Layout(rows=["method"], columns=["curve"])).build(
+        [CAPTION], explain_missing_marks(column for _, column in steps.values())
     )
     return TableBlock(content, Output.PAGE)
 

@@ -26,6 +26,7 @@ from ..analysis.magnitudes import build_magnitudes_note, mark_magnitudes
 from ..analysis.scored_rows import GroupLabels
 from ..analysis.summaries import Summary
 from .best_method import format_more_images
+from .paper_tables import PaperTableBlock, build_paper_tables
 from .table_columns import TableColumns, name_metric
 
 _BuildTable = Callable[[CurvesAggregate, Sequence[Summary]], Table | None]
@@ -44,10 +45,10 @@ def build_further_blocks(aggregate: CurvesAggregate, taken: Iterable[str]) -> di
     blocks: dict[str, AnyBlock] = {
         x: TableBlock(table, Output.FILES) for x, table in tables.items() if table
     }
-    titles_without_source = (table.title.partition(";")[0] for table in aggregate.paper_tables)
-    stems = slugify_distinctly(titles_without_source, taken=[*taken, *blocks])
-    for stem, table in zip(stems, aggregate.paper_tables, strict=True):
-        blocks[stem] = TableBlock(table, Output.FILES)
+    paper_tables = build_paper_tables(aggregate)
+    stems = slugify_distinctly(paper_tables, taken=[*taken, *blocks])
+    for stem, (title, table) in zip(stems, paper_tables.items(), strict=True):
+        blocks[stem] = PaperTableBlock(table, Output.FILES | Output.PAGE, heading=title)
     files = join_words([f"tables/{stem}.txt" for stem in stems]) if stems else ""
     sources = format_published_sources(summaries)
     lines = [

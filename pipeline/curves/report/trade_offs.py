@@ -8,6 +8,7 @@ from typing import Any
 from ...analysis.report.file_names import slugify_distinctly
 from ...analysis.report.grid import Grid, Plot, Series
 from ...analysis.report.method_styles import MARKERS
+from ...analysis.report.score_tables import OPTIMISED_MARK
 from ...runtime.sweep.cell_names import name_cells
 from ..analysis.aggregate import CurvesAggregate, TableAggregate
 from ..analysis.cell_rankings import CellRanking
@@ -15,8 +16,7 @@ from ..analysis.cells import Cell
 from ..analysis.columns import GridColumn
 from ..analysis.magnitudes import MAGNITUDES_MARK, mark_magnitudes
 from .cells import name_metric
-from .details import list_orders
-from .marks import ARROWS, OPTIMISED_MARK, OPTIMISED_NOTE
+from .marks import ARROWS, OPTIMISED_NOTE
 from .metric_table import MetricTable
 
 MIN_METHODS_FOR_COSTS = 3
@@ -146,7 +146,7 @@ def build_cost_grids(
             continue
         costs = {
             "forward passes per image": [method.forwards for method in methods],
-            "seconds per image": [sum(x["seconds"] for x in list_orders(y)) for y in methods],
+            "seconds per image": [method.seconds for method in methods],
         }
         rows = [list(_iter_cost_plots(table, *own, styles, only)) for own in costs.items()]
         caption = (

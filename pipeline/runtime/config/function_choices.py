@@ -96,7 +96,7 @@ def build_listed_methods(
     for new_name, choice in _split(text):
         if is_reference(choice):
             settings = build_function_settings(FUNCTION_METHOD, choice, new_name)
-            chosen = {settings["name"]: settings | {"seed": 0, "fill": None}}
+            chosen = {settings["name"]: settings | {"seed": 0, "fill": None, "optimises": "none"}}
         elif ":" in choice or choice.endswith(".py"):
             raise UsageError(
                 f"methods: {choice} names no function. Write it as mine.py:ours or as "

@@ -93,6 +93,17 @@ ConfigStore.instance().store("run", RunConfig, group="schema", package="_global_
 
 
 @dataclass
+class TableConfig:
+    """The layout of a user's table. conf/aggregate.yaml explains each setting."""
+
+    name: str | None = None
+    rows: list[str] = field(default_factory=lambda: ["method"])
+    columns: list[str] = field(default_factory=lambda: ["metric", "objective"])
+    select: dict[str, Any] = field(default_factory=dict)
+    names: dict[str, Any] = field(default_factory=dict)
+
+
+@dataclass
 class AggregateConfig:
     """The settings of `pixel-quorum aggregate`. conf/aggregate.yaml explains each of them."""
 
@@ -114,6 +125,7 @@ class AggregateConfig:
     rows: str = setting("current", one_of(*ROW_CHOICES))
     shards: Any = None
     display_names: dict[str, Any] = field(default_factory=dict)
+    table: TableConfig = field(default_factory=TableConfig)
     join: list[str] = field(default_factory=list)
     lock: LockConfig = field(default_factory=LockConfig)
 

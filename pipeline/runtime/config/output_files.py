@@ -114,7 +114,8 @@ def _list_outputs(
         yield out, _RECORDS
     if job == "quickstart":
         yield f"{out}/curves", [*_RECORDS, *_CURVES]
-    if job == "aggregate":
+    # A table in the user's own layout is written alone, unless methods get new names as well.
+    if job == "aggregate" and (not settings["table"]["name"] or settings["display_names"]):
         for folder in REPORTS_BY_ROW_FOLDER.keys() & Storage(out).list_names():
             yield out, REPORTS_BY_ROW_FOLDER[folder]
     if job == "findings" and settings["to"]:

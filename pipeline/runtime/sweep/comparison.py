@@ -7,17 +7,18 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ...analysis.report import Section
-from ...analysis.report.tables import Table, choose_number_format, format_number
+from ...analysis.report.document import Output, TableBlock
+from ...analysis.report.score_tables import Label, Layout, MarkedValue, Score, ScoreTable
+from ...analysis.report.tables import Table
 from ...analysis.report.templates import render_template
 from ...studies.base import CellScore
 from .cell_records import CellRecord
-from .definition import Axis, format_options, get_group_name
+from .definition import Axis, format_options, format_value
 
 MAX_CHART_VALUES = 12
 """An option with more values than this is not used as an axis of a chart."""
 MAX_PANELS = 24
-QUESTION_SETTINGS = ("model", "dataset", "target", "answer")
-"""These settings change what is explained, so a higher score is no better explanation."""
+SCORE_AXIS = "<score>"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,18 +33,18 @@ class CellScores:
     scores: Mapping[str, CellScore]
 
 
-class Heatmap(NamedTuple):
-    """One score over two swept settings.
+@dataclass(frozen=True, kw_only=True)
+class ShadedScore(Score):
+    """A field of a heatmap. Its shade runs from 0 for the worst score to 1 for the best."""
 
-    Attributes:
-        fields: The text and the shade of each cell, by its values on the y axis and the x axis.
-            The shade runs from 0 for the worst score to 1 for the best.
-    """
+    shade: float
+
+
+class Heatmap(NamedTuple):
+    """One score over two swept settings."""
 
     title: str
-    y_axis: Axis
-    x_axis: Axis
-    fields: Mapping[tuple[str, str], tuple[str, float]]
+    table: ScoreTable[ShadedScore]
 
 
 def match_scores_to_cells(
@@ -72,31 +73,24 @@ def match_scores_to_cells(
     return [cell for cell in scored_cells if not _is_superseded(cell, scored_cells)]
 
 
-def build_sweep_table(cells: Sequence[CellScores]) -> Table:
-    """Build a table with one row per cell, in which `*` marks the best of comparable values."""
+def build_sweep_table(cells: Sequence[CellScores], legend: str = "") -> Table:
+    """Build a table with one row per cell. Each mean has the marks of its study's own table."""
     options = _list_options(cells)
     titles = list(dict.fromkeys(title for cell in cells for title in cell.scores))
-    headings = _build_column_headings(cells)
-    marks_by_title = {title: _mark_cells(cells, title) for title in headings}
-    rows = []
-    records = []
+    headings, scores, records = _name_columns(cells), [], []
     for index, cell in enumerate(cells):
-        values = {title: _get_score(cell, title) for title in titles}
+        # Two sweeps may have cells with the same options.
+        labels = {x: Label(format_value(cell.options.get(x, "-")), str(index)) for x in options}
         n_images = max(score.n for score in cell.scores.values())
-        row = [cell.options.get(option, "-") for option in options]
-        for title in headings:
-            value = values[title]
-            text = format_number(value, choose_number_format([value], ".4f"))
-            row.append(f"{text} {marks_by_title[title].get(index, '')}".rstrip())
-        rows.append([*row, f"{n_images}"])
+        for title, heading in headings.items():
+            shown = cell.scores[title].shown if title in cell.scores else MarkedValue("-")
+            scores.append(Score(labels | {SCORE_AXIS: Label(heading, title)}, shown))
+        scores.append(Score(labels | {SCORE_AXIS: Label("images")}, MarkedValue(str(n_images))))
+        values = {title: _get_score(cell, title) for title in titles}
         option_values = {option: cell.options.get(option) for option in options}
         records.append({**option_values, **values, "images": n_images})
-    rule = "* marks the best value among cells that are scored in the same way"
-    if any(score.is_weak for cell in cells for score in cell.scores.values()):
-        rule += ", if it beats all controls"
-    rule += ", and ~ a value that is not shown to be worse"
-    caption = f"Cells of the sweep ({rule})"
-    return Table([*options, *headings.values(), "images"], rows, title=caption, records=records)
+    table = ScoreTable(scores, Layout(rows=options, columns=[SCORE_AXIS]))
+    return table.build(["Cells of the sweep."], [legend], records=records)
 
 
 def add_sweep_columns(
@@ -118,14 +112,11 @@ def add_sweep_columns(
     return extended_rows
 
 
-def build_sweep_section(cells: Sequence[CellScores]) -> Section:
+def build_sweep_section(cells: Sequence[CellScores], table: Table) -> Section:
     """Render the sweep's table and charts for the HTML report."""
-    template = Path(__file__).with_name("section.html")
     html = render_template(
-        template,
-        headings=[*_list_options(cells), *_name_columns(cells).values(), "images"],
-        rows=build_sweep_table(cells).rows,
-        has_best=any(_mark_cells(cells, title) for title in _build_column_headings(cells)),
+        Path(__file__).with_name("section.html"),
+        block=TableBlock(table, Output.PAGE | Output.FILES),
         # The methods by cells have already shown these values.
         is_repeated=all(x.display_name for cell in cells for x in cell.scores.values()),
         heatmaps=build_heatmaps(cells),
@@ -185,50 +176,30 @@ def build_heatmaps(cells: Sequence[CellScores]) -> list[Heatmap]:
             fixed = {name: value for name, value in cell.options.items() if name in panel_options}
             for title in filter(headings.get, cell.scores):
                 cells_by_panel.setdefault((title, format_options(fixed)), []).append(cell)
-    heatmaps = []
-    for (title, subtitle), own in list(cells_by_panel.items())[:MAX_PANELS]:
-        fields = {
-            (own[index].options[y_axis.option], own[index].options[x_axis.option]): field
-            for index, field in _shade_scores(own, title).items()
-        }
-        heatmaps.append(Heatmap(f"{headings[title]} {subtitle}".strip(), y_axis, x_axis, fields))
-    return heatmaps
+    return [
+        _build_heatmap(f"{headings[title]} {subtitle}".strip(), own, title, y_axis, x_axis)
+        for (title, subtitle), own in list(cells_by_panel.items())[:MAX_PANELS]
+    ]
 
 
-def _shade_scores(cells: Sequence[CellScores], title: str) -> dict[int, tuple[str, float]]:
-    """Return the marked text and the shade of each cell that has a score, by its index."""
-    marks = _mark_cells(cells, title)
-    values = {i: x for i, cell in enumerate(cells) if math.isfinite(x := _get_score(cell, title))}
-    worst, best = min(values.values(), default=0), max(values.values(), default=0)
+def _build_heatmap(
+    heading: str, cells: Sequence[CellScores], title: str, y_axis: Axis, x_axis: Axis
+) -> Heatmap:
+    values = [x for cell in cells if math.isfinite(x := _get_score(cell, title))]
+    worst, best = min(values, default=0), max(values, default=0)
     if cells[0].scores[title].more_is_better is False:
         worst, best = best, worst
-    return {
-        index: (
-            f"{value:.3f} {marks.get(index, '')}".rstrip(),
-            (value - worst) / (best - worst or 1),
+    scores = [
+        ShadedScore(
+            {x.option: Label(format_value(cell.options[x.option])) for x in (y_axis, x_axis)},
+            cell.scores[title].shown._replace(interval=""),
+            shade=abs((value - worst) / (best - worst or 1)),
         )
-        for index, value in values.items()
-    }
-
-
-def _mark_cells(cells: Sequence[CellScores], title: str) -> dict[int, str]:
-    """Mark the best cell and its ties, by index, in each set of cells with comparable scores."""
-    rivals_by_setup: dict[Any, dict[int, CellScore]] = {}
-    for index, cell in enumerate(cells):
-        if not math.isnan(_get_score(cell, title)):
-            score = cell.scores[title]
-            question = [
-                x for x in cell.options.items() if get_group_name(x[0]) in QUESTION_SETTINGS
-            ]
-            rivals_by_setup.setdefault((score.setup, frozenset(question)), {})[index] = score
-    marks = {}
-    for rivals in rivals_by_setup.values():
-        index = max(rivals, key=lambda i: rivals[i].value * (1 if rivals[i].more_is_better else -1))
-        best, values_differ = rivals[index], len({score.value for score in rivals.values()}) > 1
-        if values_differ and best.is_ranked and not best.is_weak:
-            marks |= {i: "~" for i, score in rivals.items() if score.fingerprint not in best.beats}
-            marks[index] = "*"
-    return marks
+        for cell in cells
+        if math.isfinite(value := _get_score(cell, title))
+    ]
+    layout = Layout(rows=[y_axis.option], columns=[x_axis.option], is_sorted=True)
+    return Heatmap(heading, ScoreTable(scores, layout))
 
 
 def _get_score(cell: CellScores, title: str) -> float:

@@ -200,17 +200,9 @@ def summarize_run(
 
     runs = [open_study(load_row_kind(name)) for name in STUDY_NAMES if name in scopes]
     # An audit has its own rules for splits and labels, and reports problems in its verdict.
-    compared_runs = [run for run in runs if run.kind.study in ("curves", "undesirable")]
-    if not options.subset.rpartition(":")[0].endswith("split"):
-        for run in compared_runs:
-            check_one_split(run)
-    if options.subset in ("correct", "wrong") or options.subset.startswith("label:"):
-        from ...analysis.statistics.label_fit import check_stored_labels
-
-        for run in compared_runs:
-            check_stored_labels(
-                run, f"subset={options.subset}", settings.get("label_check", "stop")
-            )
+    for run in runs:
+        if run.kind.study in ("curves", "undesirable"):
+            check_subset(run, options.subset, settings.get("label_check", "stop"))
     studies = [(load_study(run.kind.study), run) for run in runs if run.has_rows()]
     summaries = [
         study.aggregate_table_first(run, options, on_table)
@@ -224,6 +216,16 @@ def summarize_run(
         problem = problem or f"This directory has no rows. Run {commands} first."
         raise UsageError(f"out={out}: {problem}")
     return summaries
+
+
+def check_subset(run: RunView, subset: str, label_check: str) -> None:
+    """Raise UsageError if a subset would pool splits, or needs labels that do not fit the model."""
+    if not subset.rpartition(":")[0].endswith("split"):
+        check_one_split(run)
+    if subset in ("correct", "wrong") or subset.startswith("label:"):
+        from ...analysis.statistics.label_fit import check_stored_labels
+
+        check_stored_labels(run, f"subset={subset}", label_check)
 
 
 def conclude_studies(summaries: Sequence[StudySummary], options: AggregationOptions) -> Conclusion:

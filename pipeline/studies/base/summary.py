@@ -6,11 +6,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pyarrow as pa
 
+from ...core.cell_record import CellRecord
 from ...core.storage import RunDir
 
 if TYPE_CHECKING:
     from ...analysis.report import Section
     from ...analysis.report.document import Document
+    from ...analysis.report.score_tables import MarkedValue
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -19,24 +21,18 @@ class CellScore:
 
     Attributes:
         name: The heading of the score in the sweep's table, such as `insertion AUC`.
-        setup: The labels in which two scores must agree to be comparable.
+        shown: The mean with the marks that it has in the study's own table.
         shared_name: The heading without the objective, if both objectives have this value.
-        beats: The fingerprints of the scores that a test has shown to be worse.
-        is_ranked: Whether it may be marked as the best. A curve that a search has optimised is not.
-        is_weak: Whether the run has controls, and the method is not shown to beat them.
         display_name: The method and the metric as the main table calls them, if there is one.
     """
 
     fingerprint: str
     name: str
     value: float
+    shown: MarkedValue
     n: int
     more_is_better: bool | None
-    setup: tuple[Any, ...] = ()
     shared_name: str = ""
-    beats: frozenset[str] = frozenset()
-    is_ranked: bool = True
-    is_weak: bool = False
     display_name: str = ""
 
 
@@ -56,8 +52,11 @@ class StudySummary:
             earlier aggregation wrote.
         build_image_files: Returns the same for the tables that grow with the number of images,
             each in parts.
+        renew_custom_tables: Writes the tables again that the user has laid out.
         directions: For names in `numbers`, whether the `max` or the `min` is best.
         cell_scores: The scores by which the cells of a sweep are compared.
+        cells: The cells of the sweep, if the study has added later runs to them.
+        cell_legend: Sentences on the intervals and the signs of the `cell_scores`.
         optional_columns: Columns that `rows` may lack although the summary of another run has
             them. They are written as nulls, so that the files of several runs share one schema.
         linked_images: The (dataset, shard, key) of each image that the section links to. The
@@ -77,8 +76,11 @@ class StudySummary:
     numbers: Mapping[str, float] = field(default_factory=dict)
     extra_files: Mapping[str, pa.Table | None] = field(default_factory=dict)
     build_image_files: Callable[[], Mapping[str, Iterable[pa.Table] | None]] = dict
+    renew_custom_tables: Callable[[], None] = lambda: None
     directions: Mapping[str, str] = field(default_factory=dict)
     cell_scores: Sequence[CellScore] = ()
+    cells: Sequence[CellRecord] = ()
+    cell_legend: str = ""
     optional_columns: Sequence[str] = ()
     linked_images: Sequence[tuple[str, ...]] = ()
     results: Any = None

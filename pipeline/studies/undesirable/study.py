@@ -2,6 +2,8 @@
 
 from functools import partial
 
+from ...analysis.report.score_tables import MarkedValue
+from ...analysis.report.tables import explain_radius, format_summary_mean
 from ...core.storage import RunDir
 from ..base import AggregationOptions, CellScore, Study, StudySummary
 from .rows import MASKS
@@ -34,11 +36,13 @@ def summarise_masks(run: RunDir, options: AggregationOptions) -> StudySummary:
                 fingerprint=group.summary["fingerprint"],
                 name="phi",
                 value=group.summary["phi"],
+                shown=MarkedValue(format_summary_mean(group.summary, "phi")),
                 n=group.summary["n"],
                 more_is_better=True,
             )
             for group in successful
         ],
+        cell_legend=explain_radius(options.confidence),
         directions={f"{group.name.title}/phi": "max" for group in successful},
         optional_columns=ABOVE_BASE_COLUMNS,
     )

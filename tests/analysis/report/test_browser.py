@@ -733,8 +733,9 @@ def test_the_plots_of_a_sweep_have_marks_and_name_their_cells(tab, wide_sweep_fo
 
 @pytest.mark.parametrize("tab", SIZES[3:], indirect=True)
 def test_a_wide_table_keeps_its_first_column_and_a_heatmap_is_dark(sweep_tab):
+    sweep_tab.set_viewport_size({"width": 280, "height": 800})  # The table fits a usual phone.
     box = sweep_tab.locator("#cells-part .scroll").first
-    assert box.evaluate("x => (x.scrollLeft = 100, x.scrollLeft)") == 100
+    assert box.evaluate("x => (x.scrollLeft = 20, x.scrollLeft)") == 20
     assert box.locator("td").first.bounding_box()["x"] == box.bounding_box()["x"]
     sweep_tab.evaluate("document.querySelectorAll('details').forEach(one => one.open = true)")
     picture = Image.open(io.BytesIO(sweep_tab.locator(".heatmap").first.screenshot()))
@@ -780,3 +781,23 @@ def test_a_search_ignores_outer_spaces_and_a_step_is_a_whole_number(tab):
     assert tab.locator("[data-count=images]").inner_text() == "10 of 30 images"
     open_image(tab, query="?k=2.5")
     assert tab.locator(".stage p").first.inner_text().startswith("3 of 16 regions, 19%")
+
+
+@pytest.mark.parametrize("tab", SIZES[2:3], indirect=True)
+def test_a_sweep_of_maskings_starts_with_its_verdict_and_replays_each_method_once(
+    tab, tmp_path, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    paper.create_project(3)
+    paper.run("-m", "masking=zero,blur", "methods=[saliency,random_0]", "metrics=[imputed]")
+    tab.goto(f"file://{tmp_path}/run/report/index.html")
+    verdict = tab.locator("#overview-part .verdict").first.bounding_box()
+    assert verdict["y"] + verdict["height"] < tab.viewport_size["height"]
+    area = tab.locator(".curves .u-over").first
+    area.hover()
+    plot, readout = area.bounding_box(), tab.locator(".curves .cursor").first.bounding_box()
+    assert readout["y"] >= plot["y"] + plot["height"]
+    navigate(tab, "#/images")
+    open_card(tab, tab.locator("[data-cards=images] a").first)
+    offered = tab.get_by_label("compared with").locator("option").all_inner_texts()
+    assert sorted(offered) == ["Random", "Saliency"]

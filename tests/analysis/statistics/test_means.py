@@ -78,3 +78,25 @@ def test_standings_of_many_clusters_follow_the_paired_error_and_keep_ties():
     standings = compute_standings(values_nM, PAIRS, resamples=4000, seed=0)
     assert standings.best_M.tolist() == [0.5, 0.5, 0, 0]
     assert standings.ranks_MP[2, 2] == pytest.approx(stats.norm.cdf(1), abs=0.02)
+
+
+def draw_deletion_aucs(rng, shape):
+    """Draw values that are as skewed as deletion AUCs. Their mean is 0.04."""
+    return rng.beta(0.4, 9.6, shape)
+
+
+@pytest.mark.parametrize("n_images", [6, 10, 30])
+def test_few_skewed_values_get_an_interval_that_covers_the_mean(n_images):
+    images, rng = np.arange(n_images), np.random.default_rng(0)
+    samples = (
+        Sample(x, images, n_images, (0, 1)) for x in draw_deletion_aucs(rng, (500, n_images))
+    )
+    intervals = estimate_means(samples, images, resamples=400, seed=0, confidence=0.95)
+    assert np.mean([low <= 0.04 <= high for _, low, high in intervals]) >= 0.92
+
+
+def test_values_that_do_not_crowd_at_a_bound_keep_their_interval():
+    values_n, images = 0.8 + 0.02 * np.sin(np.arange(6)), np.arange(6)
+    samples = [Sample(values_n, images, 6), Sample(values_n, images, 6, (0, 1))]
+    unbounded, bounded = estimate_means(samples, images, resamples=400, seed=0, confidence=0.95)
+    assert bounded == pytest.approx(unbounded)

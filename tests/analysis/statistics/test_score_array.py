@@ -57,3 +57,25 @@ def test_only_a_fair_ranking_with_a_direction_has_marks(rules, marks):
         scores=ScoreArray.from_values(values, np.arange(20)), confidence=0.95, **rules
     )
     assert ranking.marks == marks
+
+
+def test_equal_methods_with_rare_outliers_seldom_get_a_winner():
+    rng, images = np.random.default_rng(0), np.arange(30)
+    pool_n = np.concatenate([rng.normal(0, 0.03, 58), [0.2, 0.25]])
+    samples = rng.choice(pool_n - pool_n.mean(), (1500, 30))
+    arrays = (ScoreArray.from_values({"a": x, "b": np.zeros(30)}, images) for x in samples)
+    rankings = (Ranking(scores=scores, sign=1, confidence=0.95) for scores in arrays)
+    assert np.mean([len(ranking.marks) == 1 for ranking in rankings]) <= 0.065
+
+
+def test_beating_the_controls_agrees_with_the_verdict_of_each_pair():
+    rng, outcomes = np.random.default_rng(0), set()
+    controls = ["flat", "noise", "edges"]
+    for _ in range(40):
+        values = {x: rng.normal(0 if x in controls else 1, 1, 24) for x in [*"ab", *controls]}
+        scores = ScoreArray.from_values(values, np.arange(24))
+        ranking = Ranking(scores=scores, sign=1, confidence=0.95, controls=controls)
+        wins = ranking.wins_over_controls[ranking.best]
+        assert wins == ranking.marks.keys().isdisjoint(controls)
+        outcomes.add(wins)
+    assert outcomes == {True, False}

@@ -12,6 +12,7 @@ from PIL import Image
 from pixel_quorum.errors import UsageError
 from tests.support import pets
 from tests.support.commands import run_job_inline
+from tests.support.latex import NEEDS_LATEX, check_latex_files
 from tests.support.wandb_files import read_wandb_run
 
 QUICK = ("findings.concepts=0", "findings.groups=1", "evidence.enabled=false")
@@ -50,6 +51,14 @@ def save_predictions(name, grass):
 def audit(*settings, out):
     assert run_job_inline("audit", *settings, f"out={out}") == 0
     return json.loads(Path(out, "report/verdict.json").read_text())
+
+
+@NEEDS_LATEX
+def test_every_table_of_an_audit_fits_the_page():
+    audit("all.csv", *pets.SETTINGS, "model.kwargs.grass=20", *QUICK, out="model")
+    stems = {path.stem for path in Path("model/tables").glob("*.tex")}
+    assert stems >= {"accuracy", "metrics", "mistakes", "leaks"}
+    check_latex_files("model")
 
 
 @pytest.mark.slow

@@ -101,6 +101,7 @@ FAST_CASES = [
         "estimated_curves $whole_run --points 4 --images 20 --draws 2 --figure curves.png",
         "moxi_fast, insertion | 20 of 3 | # ±#",
     ),
+    Case("stored_coverage $whole_run --samples 4", "| regions | deletion | #"),
     Case("group_errors --datasets 1", "1000 groups of 50, hits: #%"),
     Case("misplaced_boxes $imagenette/boxes.csv", "exchanged axes | # | # | #", {".N_DRAWS": 1}),
     Case(

@@ -177,29 +177,37 @@ def read_terminal(text: str) -> list[Table]:
     return list(map(read_text_table, parsers.parse_text(text)))
 
 
+def _read_logging_run(out: Path) -> dict:
+    (run,) = (run for run in read_wandb_runs(out) if "results/legend" in run["state"]["summary"])
+    return run
+
+
+def read_wandb_tables(out: Path) -> dict[str, dict]:
+    """Return the `columns` and the `data` of each logged table, by its key."""
+    artifacts = _read_logging_run(out)["artifact"]
+    return {
+        entry["path"].removesuffix(".table.json"): json.loads(Path(entry["local_path"]).read_text())
+        for artifact in artifacts
+        for entry in artifact["manifest"].get("contents", ())
+        if entry["path"].endswith(".table.json")
+    }
+
+
 def read_wandb(out: Path) -> dict[str, list[Table]]:
     """Return the tables and the numbers of the one offline run that has logged results."""
-    (run,) = (run for run in read_wandb_runs(out) if "results/legend" in run["state"]["summary"])
-    logged = run["state"]["summary"]
+    logged = _read_logging_run(out)["state"]["summary"]
     outputs: dict[str, list[Table]] = {"W&B table": [], "W&B values": [], "W&B summary": []}
-    for artifact in run["artifact"]:
-        for entry in artifact["manifest"].get("contents", ()):
-            name = re.fullmatch(
-                r"(results\w*/(?:table|values)|summary)\.table\.json", entry["path"]
-            )
-            if not name:
-                continue
-            content = json.loads(Path(entry["local_path"]).read_text())
-            headings, rows = content["columns"], content["data"]
-            records = [dict(zip(headings, row, strict=True)) for row in rows]
-            if name[1].endswith("table"):
-                legend = logged[name[1].replace("/table", "/legend")]
-                table = parsers.TextTable(headings, rows, str(legend))
-                outputs["W&B table"].append(read_text_table(table, is_main=True))
-            elif name[1].endswith("values"):
-                outputs["W&B values"] += read_records(records)
-            else:
-                outputs["W&B summary"] += read_summary(records)
+    for name, content in read_wandb_tables(out).items():
+        headings, rows = content["columns"], content["data"]
+        records = [dict(zip(headings, row, strict=True)) for row in rows]
+        if re.fullmatch(r"results\w*/table", name):
+            legend = logged[name.replace("/table", "/legend")]
+            table = parsers.TextTable(headings, rows, str(legend))
+            outputs["W&B table"].append(read_text_table(table, is_main=True))
+        elif re.fullmatch(r"results\w*/values", name):
+            outputs["W&B values"] += read_records(records)
+        elif name == "summary":
+            outputs["W&B summary"] += read_summary(records)
     return outputs | {"W&B numbers": read_logged_numbers(logged)}
 
 

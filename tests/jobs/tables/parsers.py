@@ -1,6 +1,6 @@
 """Split the tables of plain text, CSV, Markdown, LaTeX and HTML into the texts of their cells.
 
-The first line of a bold cell ends in `BOLD`, whatever the format.
+The first line of a bold cell ends in `BOLD`, whatever the format. The same holds for `UNDERLINED`.
 """
 
 import html
@@ -8,7 +8,7 @@ import re
 from dataclasses import dataclass
 from itertools import pairwise
 
-BOLD = "<bold>"
+BOLD, UNDERLINED = "<bold>", "<underlined>"
 
 
 @dataclass
@@ -78,7 +78,8 @@ def parse_paragraph(lines: list[str]) -> TextTable | None:
 
 def parse_markdown(text: str) -> TextTable:
     def clean(cell: str) -> str:
-        return re.sub(r"\\|</?ins>", "", re.sub(r"\*\*(.+?)\*\*", rf"\1{BOLD}", cell)).strip()
+        cell = re.sub(r"\*\*(.+?)\*\*", rf"\1{BOLD}", cell.replace("</ins>", UNDERLINED))
+        return re.sub(r"\\|<ins>", "", cell).strip()
 
     lines = text.splitlines()
     headings, _, *rows = (
@@ -92,15 +93,25 @@ def parse_latex(text: str) -> TextTable:
         for command, sign in {"uparrow": "↑", "downarrow": "↓", "pm": "±"}.items():
             cell = cell.replace(f"$\\{command}$", sign)
         cell = re.sub(r"\\textbf\{(.*)\}", rf"\1{BOLD}", cell)
-        return re.sub(r"\\underline|\$\^\\d?dagger\$|[\\{}]", "", cell).strip()
+        cell = re.sub(r"\\underline\{(.*)\}", rf"\1{UNDERLINED}", cell)
+        return re.sub(
+            r"\$\\d?dagger\$|\\parbox\[t\]\{.*?\}|\\(raggedright|strut|allowbreak)|[\\{}]", "", cell
+        ).strip()
 
     def split(block: str) -> list[list[str]]:
         lines = [line[:-2] for line in block.splitlines() if line.endswith(r"\\")]
         return join_continued_rows([list(map(clean, re.split(r"(?<!\\)&", x))) for x in lines])
 
-    head, _, body = text.partition(r"\midrule")
-    (headings,) = split(head)
-    return TextTable(headings, split(body), clean(" ".join(re.findall(r"\\caption(.*)", text))))
+    table = TextTable([], [], clean(" ".join(re.findall(r"\\caption(.*)", text))))
+    for part in text.split(r"\toprule")[1:]:  # A wide table continues with further columns.
+        head, _, body = part.partition(r"\midrule")
+        (headings,), rows = split(head), split(body)
+        start = re.findall(r"\\begin\{tabular\}\{(l*)", text)[0].count("l") * bool(table.headings)
+        table.headings += headings[start:]
+        table.rows = [
+            x + y[start:] for x, y in zip(table.rows or [[]] * len(rows), rows, strict=True)
+        ]
+    return table
 
 
 def parse_html(text: str) -> list[TextTable]:
@@ -108,7 +119,7 @@ def parse_html(text: str) -> list[TextTable]:
 
     def clean(cell: str) -> str:
         plain = html.unescape(re.sub("<[^>]*>", " ", cell))
-        return " ".join(plain.split()) + BOLD * ("<b>" in cell)
+        return " ".join(plain.split()) + BOLD * ("<b>" in cell) + UNDERLINED * ("<u>" in cell)
 
     tables = []
     page = re.sub(r"<(script|style)\b.*?</\1>", "", text, flags=re.DOTALL)

@@ -2,9 +2,9 @@
 
 import errno
 import json
+import math
 import os
 from collections import Counter
-from dataclasses import replace
 from pathlib import Path
 from unittest.mock import DEFAULT, Mock
 
@@ -12,6 +12,8 @@ import numpy as np
 import pytest
 from PIL import Image
 
+from pixel_quorum.analysis.report.score_tables import MarkedValue
+from pixel_quorum.analysis.report.tables import format_number
 from pixel_quorum.core.storage import CommittedIndex, RunDir, Storage, Writer, parts
 from pixel_quorum.core.storage.writer import recover_staging, register_writer
 from pixel_quorum.core.system.failures import format_failure_summary
@@ -377,28 +379,27 @@ def test_aggregation_writes_the_sweep_table_and_chart(tmp_path, capsys):
     assert "Cells of the sweep" in (tmp_path / "tables" / "sweep.txt").read_text()
 
 
-def test_best_cell_is_marked_in_the_table_and_chart():
-    scores = {
-        p: CellScore(fingerprint=p, name="deletion AUC", value=v, n=1, more_is_better=False)
-        for p, v in (("a", 0.3), ("b", 0.1), ("c", float("nan")))
-    }
-    records = [CellRecord({"x": x, "y": y}, {"m": p}) for x, y, p in ("12a", "34b", "14c")]
-    cells = comparison.match_scores_to_cells(records, list(scores.values()))
-    assert comparison.build_sweep_table(cells).rows[0][2] == "0.3000 ~"
-    scores["b"] = replace(scores["b"], beats=frozenset("a"))
-    cells = comparison.match_scores_to_cells(records, list(scores.values()))
-    table = comparison.build_sweep_table(cells)
-    assert table.rows[1] == ["3", "4", "0.1000 *", "1"] and table.rows[2][2] == "-"
-    (heatmap,) = comparison.build_heatmaps(cells)
-    assert heatmap.fields == {("1", "2"): ("0.300", 0), ("3", "4"): ("0.100 *", 1)}
+def make_score(fingerprint: str, value: float, mark=None) -> CellScore:
+    shown = MarkedValue(format_number(value, ".3f"), mark)
+    return CellScore(
+        fingerprint=fingerprint, name="AUC", value=value, shown=shown, n=1, more_is_better=False
+    )
+
+
+def test_the_table_and_the_sorted_chart_show_the_marks_of_the_study():
+    scores = [make_score("a", 0.3, "tie"), make_score("b", 0.1, "best"), make_score("c", math.nan)]
+    places = [("10", "2", "a"), ("3", "4", "b"), ("10", "4", "c")]
+    records = [CellRecord({"x": x, "y": y}, {"m": fingerprint}) for x, y, fingerprint in places]
+    cells = comparison.match_scores_to_cells(records, scores)
+    assert [row[2] for row in comparison.build_sweep_table(cells).rows] == ["0.300~", "0.100*", "-"]
+    ((_, chart),) = comparison.build_heatmaps(cells)
+    assert chart.build().rows == [["3", "-", "0.100*"], ["10", "0.300~", "-"]]
+    assert [score.shade for score in chart.scores] == [0, 1]
     assert comparison.build_heatmaps(cells[:1]) == []
 
 
 def test_superseded_cell_record_is_ignored():
-    scores = [
-        CellScore(fingerprint=p, name="insertion AUC", value=0.5, n=1, more_is_better=True)
-        for p in ("a", "c")
-    ]
+    scores = [make_score(fingerprint, 0.5) for fingerprint in ("a", "c")]
     before, now = {"one": "a", "two": "gone"}, {"one": "a", "two": "c"}
     records = [CellRecord({"x": "1"}, fingerprints) for fingerprints in (before, now)]
     records.append(CellRecord({"x": "2"}, {"one": "a"}))

@@ -84,7 +84,9 @@ function chooseItems(items, state) {
 
 /** Fill `host` for the current state, and return a function that moves the replay to a step. */
 function renderReplay(host, view, allItems, state, { columns, setState, saveState }) {
-  const availableItems = allItems.filter((item) => getColumn(item) === state.column);
+  const columnItems = allItems.filter((item) => getColumn(item) === state.column);
+  // Several cells of a sweep may hold the same measurement of a method, which has one name.
+  const availableItems = columnItems.filter((item) => item === columnItems.find((other) => getDisplayName(other.title) === getDisplayName(item.title)));
   state.objective = availableItems[0].objective;
   const items = chooseItems(availableItems, state);
   const curves = items.map(decodeCurve);
