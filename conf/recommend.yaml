@@ -34,7 +34,7 @@ engine:
   precision: fp32  # fp32 | mixed (masked images in fp16 on a GPU and in bf16 on a CPU, after a comparison with fp32; for long runs) | bf16 (all weights too, which halves their memory)
   tokens_per_batch: null  # The batch size in tokens of 256 pixels. null chooses it for the device.
   images_in_flight: null  # The images that a worker computes at once. null chooses enough to fill the batches.
-label_check: stop  # What happens if the preprocessing or the order of the classes is needed, but seems wrong or is a guess without support: stop | warn | skip (do not check)
+label_check: stop  # What happens if the preprocessing or the order of the classes seems wrong, or if the weights seem untrained: stop | warn | skip (check nothing, and assume what nobody has stated)
 retry: none  # none | failed. With failed, rows that failed earlier are computed again.
 max_failed: 0.05  # If any method has failed on a larger fraction of the images, the exit status is 1.
 lock:

@@ -23,8 +23,9 @@ verdict.
 
     pixel-quorum audit photos/ model=resnet50
     pixel-quorum audit photos/ model=google/vit-base-patch16-224 dataset.limit=100
-    pixel-quorum audit photos/ model=resnet18 model.weights=mine.pth evidence.enabled=false
-    pixel-quorum audit -m photos/ model=resnet18 model.weights=a.pth,b.pth evidence.enabled=false
+    pixel-quorum audit photos/ model=resnet18 model.weights=mine.pth model.preprocessing=release
+    pixel-quorum audit -m photos/ model=resnet18 model.weights=a.pth,b.pth \\
+        model.preprocessing=release evidence.enabled=false
     pixel-quorum audit photos/ model=resnet18 require.classes.recall=0.8 'require.checks=[leaks]'
     pixel-quorum audit val.csv train=train.csv model=mine.onnx dataset.identity=patient
     pixel-quorum audit val.csv train=train.csv model=predictions.csv

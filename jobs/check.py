@@ -12,7 +12,7 @@ The command writes no files. It prints:
 
 With `answer=`, the checks apply to that answer instead of a class. Warnings do not change the exit
 status. The command also runs all tests with which a run begins, and exits with 2 if a run would
-stop.
+stop, or would fail on every image.
 
     pixel-quorum check dataset=demo
     pixel-quorum check model=timm model.name=resnet18 masking=blur dataset=imagenet
@@ -44,6 +44,7 @@ def main(settings: dict[str, Any]) -> None:
     """Load the model and the dataset, run the checks, and print the report."""
     from pixel_quorum.core.components import build_component, build_from_settings
     from pixel_quorum.core.system.devices import choose_device
+    from pixel_quorum.curves.failing_inputs import check_some_rows_succeed
     from pixel_quorum.curves.run import check_main_job
     from pixel_quorum.data import build_dataset
     from pixel_quorum.data.summary import state_images
@@ -73,6 +74,7 @@ def main(settings: dict[str, Any]) -> None:
             print(state_work(evaluation, work).format_text(), end="\n\n", flush=True)
             for scoring in cast("CurvesWork", work).scorings:
                 gaps |= dict.fromkeys(scoring.metric_list.describe_gaps())
+            check_some_rows_succeed(cast("CurvesWork", work))
             if model.is_mixed:  # The format depends on the device, and `work` is on the CPU.
                 measured = check_precision(build_work("curves", evaluation, model=model))
         except UsageError as error:  # The model and the images can be checked all the same.
@@ -92,7 +94,10 @@ def main(settings: dict[str, Any]) -> None:
         answer=answer,
         target=config.target,
     )
-    result = resolve_facts(settings, model, data, needs_labels=needs_labels)
+    try:
+        result = resolve_facts(settings, model, data, needs_labels=needs_labels)
+    except UsageError as error:  # The rest of the report would rest on a guess.
+        raise refusal or error from None
     report.facts |= result.facts | {name: fact.text for name, fact in measured.items()}
     report.warnings += filter(None, [*gaps, result.question])
     print(report.format_text(), flush=True)

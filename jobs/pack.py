@@ -59,7 +59,7 @@ def main(settings: dict[str, Any]) -> None:
     reader = build_component(config.source, "source", config.plugins)
     if (boxes := config.dataset.get("boxes")) and boxes != "none":
         convention = BoxConvention(
-            config.dataset.get("box_format"), config.dataset.get("box_units")
+            **{name: config.dataset.get(name) for name in ("box_format", "box_units", "box_class")}
         )
         paths = [boxes] if isinstance(boxes, str) else boxes
         reader = ReaderWithBoxes(reader=reader, paths=paths, convention=convention)

@@ -42,20 +42,22 @@ def main(settings: dict[str, Any]) -> None:
     """Embed every labelled image, and write the prototypes to a file."""
     import safetensors.torch
 
-    from pixel_quorum.core.components import build_from_settings
     from pixel_quorum.core.storage import write_output
     from pixel_quorum.core.system.devices import choose_device
     from pixel_quorum.core.system.torch_state import set_float32_precision
     from pixel_quorum.data import build_dataset
     from pixel_quorum.data.summary import summarize_dataset
     from pixel_quorum.models.dual_encoder import DualEncoder
+    from pixel_quorum.models.missing_settings import ask_for_missing
     from pixel_quorum.models.prototypes import CLASS_NAMES_KEY, TRAINING_KEY
+    from pixel_quorum.models.sources import choose_release
+    from pixel_quorum.studies.base.work.loading import build_model_loader
 
     from .training.features import extract_labelled_features
     from .training.prototypes import compute_prototypes, train_prototypes
 
     config = read_options(PrototypesConfig, settings)
-    dual_encoder = build_from_settings(settings, "model")
+    dual_encoder = build_model_loader(settings)
     if not isinstance(dual_encoder, DualEncoder):
         raise UsageError("model: Only a dual encoder has prototypes. Use model=dual_encoder.")
     out = Path(config.out)
@@ -64,6 +66,10 @@ def main(settings: dict[str, Any]) -> None:
     device = choose_device()
     set_float32_precision(device)
     embedder = dual_encoder.embedder(device, plugins=config.plugins)
+    embedder.sources.update(choose_release(embedder.sources, settings["model"]["preprocessing"]))
+    keys = [] if dual_encoder.weights == "random" else embedder.list_unstated_keys()
+    if question := ask_for_missing(embedder, keys):
+        raise UsageError(question)  # The file would record the guess as a fact.
     data = build_dataset(settings)
     print(summarize_dataset(data), flush=True)
     embeddings_MD, labels_M, n_skipped = extract_labelled_features(embedder, data, embedder.logits)

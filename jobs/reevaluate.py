@@ -1,6 +1,7 @@
 """Test whether a new checkpoint is worse than a baseline, on the baseline's images.
 
-    pixel-quorum run photos/ model=resnet18 model.weights=old.pth model.label=v1 out=runs/v1
+    pixel-quorum run photos/ model=resnet18 model.weights=old.pth model.preprocessing=release \\
+        model.label=v1 out=runs/v1
     pixel-quorum reevaluate promote=true baseline=main out=runs/v1
     pixel-quorum reevaluate baseline=main out=runs/nightly model.weights=new.pth model.label=v2
 

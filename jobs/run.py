@@ -16,7 +16,7 @@ Ctrl-C, the report covers the finished images, and the same command continues th
 
     pixel-quorum run 'data/imagenet/*.tar' model=resnet50 'metrics=[regions,pointing,sanity]'
     pixel-quorum run photos/ model=vit_tiny_patch16_224 masking=token_drop
-    pixel-quorum run photos/ model=resnet18 model.weights=mine.pth players.grid=14
+    pixel-quorum run photos/ model=resnet18 model.weights=mine.pth model.preprocessing=release
     pixel-quorum run photos/ model=resnet50 'methods=[mine.py:ours,gradcam,controls]'
     pixel-quorum run photos/ model=resnet50 report=false   # only the rows
     pixel-quorum run -m photos/ model=resnet18,resnet50    # a sweep, with one report

@@ -97,6 +97,7 @@ def search_task(classes: Sequence[Sequence[Image.Image]], directory: Path) -> St
         *(f"out={directory}/run", "dataset.name=pairs", f"dataset.shards={directory}/images.tar"),
         *("model=resnet18", f"model.weights={directory}/weights.pth", "cluster.actors=1"),
         f"++model.preprocessing={{input_size:[3,{SIDE},{SIDE}],crop_pct:1.0}}",
+        "model.preprocessing=release",
     ]
     with redirect_stdout(sys.stderr):
         return measure_search(overrides, OPTIONS)[0]

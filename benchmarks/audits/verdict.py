@@ -131,8 +131,9 @@ def measure_model(
 ) -> dict[str, Any]:
     """Compute the verdict on one model, and compare it with the truth."""
     overrides = [f"dataset={data / 'audit'}", "dataset.boxes=none", f"out={out}"]
+    model = ["model=resnet18", f"model.weights={weights}", "model.preprocessing=release"]
     stored, cost = measure_search(
-        [*overrides, "model=resnet18", f"model.weights={weights}", *arguments.settings],
+        [*overrides, *model, *arguments.settings],
         FindingsOptions(groups=arguments.groups),
     )
     verdict = build_verdict(str(out), stored.evidence, stored, AggregationOptions())

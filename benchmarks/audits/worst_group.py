@@ -81,7 +81,11 @@ def run_repair(
             csv.writer(file).writerows([("path", "label", "background"), *rows])
     shared = [f"out={out}", *arguments.settings]
     if not (out / MANIFEST_PATH).exists():
-        model = [f"model={arguments.model}", f"model.weights={weights}"]
+        model = [
+            f"model={arguments.model}",
+            f"model.weights={weights}",
+            "model.preprocessing=release",
+        ]
         measure_search(
             [f"dataset={dataset}", "dataset.boxes=none", *model, *shared], SEARCH_OPTIONS
         )

@@ -51,6 +51,7 @@ def compute_baseline(model: str, side: int, out: Path) -> None:
         *("dataset=images", f"dataset.path={out}/images", f"dataset.boxes={out}/boxes.csv"),
         *(f"model={model}", f"model.weights={out}/baseline.pth", "model.label=baseline"),
         f"model.preprocessing={{input_size:[3,{side},{side}],crop_pct:1.0}}",
+        *("model.preprocessing=release", "model.output=softmax"),
         *("players.grid=4", "metrics=[regions,pointing,energy,average_drop]"),
         *("methods=[moxi_fast,gradcam,random_0]", "report=false"),
     ]

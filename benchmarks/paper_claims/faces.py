@@ -159,6 +159,7 @@ def main() -> None:
         *(*model, f"model.weights='{out / 'faces.safetensors'}'"),
         f"model.preprocessing.input_size=[3,{SIDE},{SIDE}]",
         "model.preprocessing.crop_pct=1.0",
+        "model.output=softmax",
         *(f"model.preprocessing.{name}=[0.5,0.5,0.5]" for name in ("mean", "std")),
         *options.overrides,
     ]

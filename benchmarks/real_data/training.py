@@ -17,6 +17,7 @@ BATCH_SIZE = 24
 BODY_LEARNING_RATE, HEAD_LEARNING_RATE = 1e-3, 1e-2
 MODEL_SETTINGS = (
     "model=resnet18",
+    "model.preprocessing=release",
     f"model.preprocessing={{input_size: [3, {SIDE}, {SIDE}], crop_pct: 1.0, crop_mode: squash, "
     "interpolation: bilinear}",
 )

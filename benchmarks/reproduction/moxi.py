@@ -361,7 +361,11 @@ def build_fig7_table() -> PaperTable:
         n_classes: replace(
             released,
             name=f"moxi_fig7_{n_classes}",
-            overrides=(*released.overrides, "model.weights=${out}.safetensors"),
+            overrides=(
+                *released.overrides,
+                "model.weights=${out}.safetensors",
+                "model.preprocessing=release",
+            ),
             prepare=partial(write_checkpoint, n_classes, VIT_TINY.model),
         )
         for n_classes in (10, 20, 100)

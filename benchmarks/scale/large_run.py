@@ -59,6 +59,8 @@ def list_model_settings(pixels: int) -> list[str]:
         f"model.preprocessing.input_size=[3,{pixels},{pixels}]",
         "model.preprocessing.mean=[0.485,0.456,0.406]",
         "model.preprocessing.std=[0.229,0.224,0.225]",
+        "model.preprocessing={crop_pct:1.0,crop_mode:squash,interpolation:bilinear}",
+        "model.output=softmax",
     ]
 
 

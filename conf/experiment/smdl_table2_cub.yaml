@@ -22,6 +22,7 @@ model:
   weights: data/cub/resnet101.safetensors  # Supply your own weights, trained on the 200 classes.
   kwargs: {num_classes: 200}
   preprocessing:  # The authors resize the whole image with OpenCV.
+    release: true  # It gives ImageNet's mean and std.
     input_size: [3, 224, 224]
     crop_pct: 1.0
     crop_mode: squash

@@ -10,7 +10,8 @@ instead, which explains the scaled similarity. To compare methods on a folder, i
 for the Ray workers too, and call:
 
     compare_methods(
-        sound_model, "photos/", transform=transform, out="runs/sound", settings=["target=0"]
+        sound_model, "photos/", transform=transform, out="runs/sound",
+        settings=["target=0", "model.output=softmax"],
     )
 
 This example was not run with ImageBind's released weights. With a smaller version of its network

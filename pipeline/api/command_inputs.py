@@ -33,7 +33,13 @@ from .dataset_folders import LIST_NAME, settle_dataset
 from .dataset_items import find_attribute
 from .dataset_objects import StoredDataset, store_dataset
 from .dataset_paths import prepare_paths
-from .module_files import SAVED_MODULE_ARGUMENT, find_release, save_for_workers, try_out_module
+from .module_files import (
+    SAVED_MODULE_ARGUMENT,
+    find_output_source,
+    find_release,
+    save_for_workers,
+    try_out_module,
+)
 from .modules import adapt_module
 from .preprocessing_settings import (
     Preprocessing,
@@ -222,6 +228,8 @@ def _prepare_model(
         arguments = save_for_workers(module, adapted, output, size, release, directory)
     if not is_replaced:
         reference = compute_reference(model, adapted, samples, inputs_BCHW)
+        if read_setting(settings, "model.output") is None:
+            sources = sources | find_output_source(module, release)
         reference = replace(reference, sources=sources)
     return [*arguments, *preprocessing.arguments], reference
 

@@ -57,7 +57,7 @@ class MethodComparison:
         statement: The images, the input, the explained output and the masking, as the run has
             printed them.
         facts: The same with one row for each `fact`. Its `source` is `given`, `recorded`,
-            `confirmed`, `default` or `assumed`, `settings` names what replaces it, and `value` is
+            `unused`, `default` or `assumed`, `settings` names what replaces it, and `value` is
             JSON.
         aucs: One row for each method and objective, as in `summary.csv`. The mean AUC is
             `auc_probability`, between `auc_probability_low` and `auc_probability_high`. With

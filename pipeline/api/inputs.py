@@ -28,7 +28,6 @@ from ..models.inner_normalisation import find_inner_zero
 from ..models.layers import get_module_device
 from ..models.loading import complete_class_names, unwrap_module
 from ..models.logits_adapter import LogitsOf
-from ..models.questions import QuestionNetwork
 from ..models.saved_program import PROGRAM_PLUGIN, SavedProgram
 from ..models.text_models import is_multimodal_processor, wrap_text_model
 from ..models.timm import read_preprocessing
@@ -38,7 +37,8 @@ from ..preflight.input_scale import IMAGENET_NORMALISATION, describe_other_norma
 from .borrowing import borrow_module, use_full_precision, use_pytorch_defaults
 from .caller_warnings import warn_caller
 from .images import InputImage
-from .modules import MODULE_CONFIG, adapt_module, find_default_transform, get_module_class_names
+from .module_files import find_config_source
+from .modules import adapt_module, find_default_transform, get_module_class_names
 from .palettes import measure_palette, recognise_palette
 from .presets import build_model_component
 from .tensor_transforms import are_unit_pixels
@@ -122,6 +122,8 @@ def prepare_model_and_stream(
             )
         except UsageError:
             raise rgb_error from None
+    if transform is None and _has_pil_image(first_images):
+        _require_preprocessing(prepared_model)
     _check_released_normalisation(prepared_model, first_images, transform, tensors)
     if transform is None and "interpolation" in prepared_model.preprocessing:
         transform = prepared_model.transform
@@ -245,7 +247,7 @@ def _build_model_from_module(
     if transform is None:
         transform = find_default_transform(module, _has_pil_image(images))
     uses_timm_config = transform is None and _has_timm_config(module)
-    source = MODULE_CONFIG if uses_timm_config else OWN_TRANSFORM
+    source = find_config_source(module) if uses_timm_config else OWN_TRANSFORM
     if uses_timm_config:
         preprocessing = read_preprocessing(module)
         tensors = transform_images(images, ImagePreprocessor(preprocessing))
@@ -261,16 +263,12 @@ def _build_model_from_module(
     palette = None if uses_timm_config else _find_palette(transform, images, tensors, preprocessing)
 
     adapted_module, output = adapt_module(module, input_size, output, tensors[0])
-    device, inner_zero = get_module_device(module), []
-    takes_pixels = not any(preprocessing["mean"]) and all(x.min() >= 0 for x in tensors)
-    if takes_pixels and not isinstance(adapted_module, QuestionNetwork):
-        inner_zero = find_inner_zero(adapted_module, device, input_size)
     model = Model(
         module=adapted_module,
-        inner_zero=inner_zero,
+        inner_zero=find_inner_zero(adapted_module, preprocessing),
         preprocessing=preprocessing,
         palette=palette,
-        device=device,
+        device=get_module_device(module),
         name=type(module).__name__,
         output=output,
         sources=dict.fromkeys(
@@ -318,6 +316,16 @@ def _has_pil_image(images: Sequence[InputImage]) -> bool:
 def _transform_as_grey(transform: Transform, image: Any) -> Any:
     """Apply a transform, after converting a PIL image to a single grey channel."""
     return transform(image.convert("L") if isinstance(image, Image.Image) else image)
+
+
+def _require_preprocessing(model: Model) -> None:
+    """Refuse to prepare images by a guess, as the commands do."""
+    if model.list_unstated_keys():
+        raise UsageError(
+            "model: These weights are no release, and do not record how their images were "
+            "prepared. Pass transform=<the function from a PIL image to a tensor that you used for "
+            "validation in training>."
+        )
 
 
 def _check_input_size(tensors: Sequence[Tensor], input_size: Sequence[int]) -> None:

@@ -14,7 +14,9 @@ from torch import Tensor, nn
 
 from ..core.components import compute_fingerprint
 from ..core.components.user_code import describe_code
+from ..core.facts import Source
 from ..core.system.torch_state import seed_host_generator
+from ..data.classes.class_matching import N_IMAGENET_CLASSES
 from ..errors import UsageError
 from ..models import OutputKind
 from ..models.class_patches import find_patched_methods
@@ -25,10 +27,13 @@ from ..models.logits_adapter import restore_softmax
 from ..models.outputs import expand_binary_logit
 from ..models.pickled_network import IMAGENET_ATTRIBUTE, copy_module, name_module, save_module
 from ..models.saved_program import PROGRAM_PLUGIN
+from ..models.sources import OUTPUT_KEY
 from ..models.timm import TimmModel, create_network
+from ..models.transformers_utils import is_transformers_model
+from ..models.weight_files.release_files import has_released_imagenet_head
 from ..studies.base.work.reference import compute_outputs
 from .borrowing import borrow_module
-from .modules import get_module_class_names
+from .modules import MODULE_CONFIG, get_module_class_names
 
 N_COMPARED_OUTPUTS = 8
 SAVED_MODULE_ARGUMENT = f"plugins=[{PROGRAM_PLUGIN}]"
@@ -97,6 +102,22 @@ def find_release(module: nn.Module) -> Release | None:
             )
             return Release(name, network, is_equal)
     return None
+
+
+def find_config_source(module: nn.Module) -> Source:
+    """Return the source of a timm module's data config, which holds only for released weights."""
+    config: Any = module.pretrained_cfg
+    if config.get("num_classes") == N_IMAGENET_CLASSES:  # This test needs no download.
+        is_released = has_released_imagenet_head(module)
+    else:
+        is_released = find_release(module) is not None
+    return MODULE_CONFIG._replace(kind="recorded") if is_released else MODULE_CONFIG
+
+
+def find_output_source(module: nn.Module, release: Release | None) -> dict[str, Source]:
+    """Return the source of a module's kind of output, if its weights or its config state it."""
+    is_stated = release or is_transformers_model(module) or has_released_imagenet_head(module)
+    return {OUTPUT_KEY: Source("recorded", "the module")} if is_stated else {}
 
 
 def save_for_workers(

@@ -8,10 +8,9 @@ from torch import nn
 from ..core.facts import GIVEN, OWN_TRANSFORM, TRANSFORM_KEY, Source
 from ..errors import UsageError
 from ..models import ImagePreprocessor
-from ..models.colours import COLOURS_KEY
 from ..models.loading import unwrap_module
 from ..models.own_preprocessing import DEFAULT_PREPROCESSING, remove_imagenet_crop
-from ..models.settings import check_model_settings
+from ..models.settings import check_model_settings, remove_input_notes
 from ..models.sources import FIXED_SIZE, IMAGE_PROCESSOR, describe_release
 from ..models.timm import read_preprocessing
 from ..models.transformers_utils import is_transformers_model
@@ -50,10 +49,8 @@ def read_overrides(settings: Sequence[str]) -> DataConfig:
     assignments = [setting for setting in settings if setting.lstrip("+").startswith(SETTING)]
     if not assignments:
         return {}
-    overrides = compose_group("model", "module", ["model.name=_", *assignments])["model"][
-        "preprocessing"
-    ]
-    overrides.pop(COLOURS_KEY, None)  # It changes no input.
+    model_settings = compose_group("model", "module", ["model.name=_", *assignments])["model"]
+    overrides = remove_input_notes(model_settings)["preprocessing"]
     check_model_settings(overrides)
     for key in ("input_size", "mean", "std"):
         if not isinstance(overrides.get(key, []), list):

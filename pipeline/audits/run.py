@@ -107,7 +107,6 @@ class _Audit:
         with collect_warnings(*SETUP_LOGGERS) as warnings:
             model = session.load_model(settings)
             from ..models.prediction_table import TableModel
-            from ..preflight.label_check import TIME_LIMIT_WARNING
             from .evidence.build import build, choose_masking
             from .verdict.steps import (
                 build_table_work,
@@ -128,7 +127,7 @@ class _Audit:
             images = f"{self._n_images} or more images"
         print(f"{work.data.name}: {images}, {model.name}", flush=True)
         check = session.model.resolve_facts(settings, work)
-        warnings += [work.classes.warning, check.question, TIME_LIMIT_WARNING * check.is_cut_short]
+        warnings += [work.classes.warning, check.question]
         session.lock_run_directory(settings)
         record_command([settings])
         self.settings = settings

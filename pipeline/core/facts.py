@@ -8,13 +8,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal, NamedTuple
 
-SourceKind = Literal["assumed", "confirmed", "recorded", "given", "unknown"]
-"""The state of a fact. `assumed` is a guess, and `confirmed` is a guess that labels have supported.
+SourceKind = Literal["assumed", "unused", "recorded", "given", "unknown"]
+"""The state of a fact. `assumed` is a guess, and `unused` is a default that changes no image.
 
 `unknown` occurs only for files that store no sources.
 """
-INPUT_CONFIRMED_KEY = "is_input_confirmed"
-"""The setting that tells the workers that the preprocessing is confirmed. No user sets it."""
+UNUSED_DEFAULTS_KEY = "has_unused_defaults"
+"""The setting that tells the workers that no unstated value changes an image. No user sets it."""
 
 INPUT_FACTS = (
     "transform", "colour", "resize", "interpolation", "crop", "scale", "mean", "std", "black",
@@ -33,6 +33,9 @@ EXPLAINED_OUTPUTS: dict[str, str] = {
     "unknown": "the output that its own code chooses",
 }
 """The phrase for each output that a method can explain."""
+
+RELEASE_CHOICE = "release"
+"""`model.preprocessing=release` is short for `model.preprocessing.release=true`."""
 
 TRANSFORM_KEY = "transform"
 """Among a model's sources, this key means that the user's own code has prepared the inputs."""
@@ -84,10 +87,10 @@ class Fact:
         return self.source == "assumed"
 
 
-def confirm_input(facts: Mapping[str, Fact]) -> dict[str, Fact]:
-    """Mark the guessed steps of the preprocessing as confirmed."""
+def mark_unused_defaults(facts: Mapping[str, Fact]) -> dict[str, Fact]:
+    """Mark the unstated steps of the preprocessing as having no effect."""
     return {
-        name: replace(fact, source="confirmed") if name in INPUT_FACTS and fact.is_assumed else fact
+        name: replace(fact, source="unused") if name in INPUT_FACTS and fact.is_assumed else fact
         for name, fact in facts.items()
     }
 

@@ -2,10 +2,12 @@
 
 from collections.abc import Iterator, Mapping
 from functools import cached_property
+from itertools import islice
 
 from ..attribution.methods import Method
+from ..attribution.methods.heatmap_alignment import UnclearCoverageError
 from ..attribution.methods.heatmap_files import InputLayout
-from ..attribution.methods.stored_heatmaps import find_stored_heatmaps
+from ..attribution.methods.stored_heatmaps import StoredHeatmaps, find_stored_heatmaps
 from ..data import Sample
 from ..data.content import keep_own_heatmaps
 from ..data.file_matching import FileMatcher
@@ -16,12 +18,14 @@ from ..studies.base.work.base import ModelFiles, Row
 
 READER_VERSION = 4
 """Increase it to have stored rows compared with their heatmaps once more."""
+N_INSPECTED_HEATMAPS = 32
 
 
 class HeatmapInputs:
     """The stored heatmaps of some methods, matched with the images of a dataset."""
 
     def __init__(self, methods: Mapping[str, Method], data: Shards, model: Model):
+        self._data = data
         self._preprocessing = model.preprocessing
         self._by_method = {name: find_stored_heatmaps(method) for name, method in methods.items()}
         self._matchers = {
@@ -54,17 +58,26 @@ class HeatmapInputs:
 
     def check(self) -> Iterator[ModelFiles]:
         """Match each set of heatmaps with the images, or raise UsageError."""
-        geometry = self._preprocessing.get("crop_mode"), self._preprocessing.get("crop_pct")
         for name, of_method in self._by_method.items():
             for stored in of_method:
                 try:
                     summary = self._matchers[stored].check()
                 except UsageError as error:
                     raise UsageError(f"methods.{name}: {error}") from None
-                if stored.covers == "auto" and geometry != ("squash", 1):
-                    summary += (
-                        " Maps of the input's size and coarser grids cover the model's crop. Set "
-                        f"methods.{name}.covers=image if they show the whole, squashed image."
-                    )
+                if stored.covers == "auto":
+                    self._check_coverage(name, stored)
                 identity = f"{stored.input_name} {self.stamps[stored.input_name]}"
                 yield ModelFiles(f"methods.{name}", identity, summary)
+
+    def _check_coverage(self, method_name: str, stored: StoredHeatmaps) -> None:
+        """Ask what the heatmaps show, if one of the first images leaves that open."""
+        for ref in islice(self._data.index(), N_INSPECTED_HEATMAPS):
+            try:
+                content = self._matchers[stored].read(ref.shard, ref.key)
+                stored.read_heatmap(
+                    content, self._data.read(ref), self._preprocessing, self._layout
+                )
+            except UnclearCoverageError as error:
+                raise UsageError(f"methods.{method_name}.covers: {error}") from None
+            except ValueError:  # The row of the image reports the cause.
+                continue

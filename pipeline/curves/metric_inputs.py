@@ -1,9 +1,10 @@
-"""Check before a run that a metric's labels exist, and say how it reads masks."""
+"""Check before a run that a metric's labels exist, and say how it reads masks and boxes."""
 
 from collections.abc import Iterator
 from contextlib import suppress
 
 from ..attribution.metrics import Metric
+from ..attribution.metrics.boxes import Boxes
 from ..attribution.metrics.masks import MaskReader
 from ..attribution.metrics.protocol import MetricTraits
 from ..data import Sample
@@ -14,11 +15,18 @@ N_INSPECTED_SAMPLES = 128
 
 
 def describe_metric_inputs(work: Work, metric: Metric, setting: str) -> list[str]:
-    """Say how masks are read, or raise UsageError if required labels are missing."""
+    """Say how masks and boxes are read, or raise UsageError if required labels are missing."""
     if MetricTraits(metric).reads_labels:
         _check_labels(work, setting)
     if isinstance(metric, MaskReader) and metric.reads_masks:
         return metric.describe_masks(_iter_samples(work))
+    return _describe_box_classes(work, metric, setting) if isinstance(metric, Boxes) else []
+
+
+def _describe_box_classes(work: Work, metric: Boxes, setting: str) -> list[str]:
+    """State the rule for boxes with classes, if it may leave out some images."""
+    if any(metric.may_lack_value(sample, work.target) for sample in _iter_samples(work)):
+        return [f"{setting}: Images without a box of the explained class get no value."]
     return []
 
 

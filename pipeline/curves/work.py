@@ -57,7 +57,7 @@ from ..models.questions import YES_CLASS
 from ..studies.base.result import Result
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
 from ..studies.base.work.base import ModelFiles
-from ..studies.base.work.corrections import has_interpreted_boxes
+from ..studies.base.work.corrections import has_interpreted_boxes, mark_other_boxes
 from ..studies.base.work.trials import Subject, TrialImage
 from .dry_run import run_dry_run
 from .evaluation import Evaluation
@@ -130,19 +130,22 @@ class CurvesWork(Work):
             return sample
         return add_inputs(sample, {PLAYERS_INPUT: external_file})
 
-    def add_result_inputs(self, sample: Sample, key: str) -> Sample:
+    def add_result_inputs(self, sample: Sample, key: str, target: int | None = None) -> Sample:
         """Add the annotations that a result's metric reads to a sample's `content`."""
         metric = self.results[key].scoring.metric
         sample = self._add_annotation_inputs(sample, _get_members(metric))
-        sample = self._add_box_classes(sample, METRIC_BOXES_INPUT, metric)
+        reading = mark_other_boxes(metric, sample, target)
+        sample = self._add_box_classes(sample, METRIC_BOXES_INPUT, metric, reading)
         return metric.add_masks_to_content(sample) if isinstance(metric, MaskReader) else sample
 
-    def _add_box_classes(self, sample: Sample, name: str, reader: object) -> Sample:
+    def _add_box_classes(
+        self, sample: Sample, name: str, reader: object, reading: str = ""
+    ) -> Sample:
         """Add the class names to a sample's `content`, if a reader of boxes interprets them."""
         if (box_field := getattr(reader, "field", None)) and has_interpreted_boxes(
             sample, box_field
         ):
-            return add_inputs(sample, {name: self._class_names_hash.encode()})
+            return add_inputs(sample, {name: self._class_names_hash.encode()}, reading)
         return sample
 
     def prepare_image(
@@ -250,6 +253,8 @@ class CurvesWork(Work):
         if key in image.errors:
             raise image.errors[key]
         sample, scoring = image.samples[key], self.results[key].scoring
+        if mark_other_boxes(scoring.metric, sample, session.classes[0]):
+            sample = self.add_result_inputs(image.sample, key, session.classes[0])
         view = replace(image.view, sample=sample)
         view, content = yield from self.make_draws(view, sample, session.classes[0], scoring.draws)
         for masking in (scoring.masking, scoring.curve_masking):

@@ -11,6 +11,7 @@ import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, cached_property
+from itertools import compress
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -40,8 +41,9 @@ from .packers.boxes.objects import find_field
 from .packers.column_names import (
     CLASS_NAME_COLUMN_NAMES,
     PATH_COLUMN_NAMES,
+    ask_for_column,
     collect_class_names,
-    find_label_column,
+    list_label_columns,
 )
 from .packers.entries import derive_key
 from .parsing.strings import normalize_name
@@ -75,6 +77,7 @@ class ImageTables:
         label: The name of the label column, or of one column of zeros and ones per class. None
             detects the label column.
         label_separator: The text between several labels in one cell.
+        asks_for_label: It is False if the caller reads the labels from the samples' JSON.
     """
 
     urls: Sequence[str]
@@ -83,6 +86,7 @@ class ImageTables:
     label: str | Sequence[str] | None = None
     label_separator: str | None = None
     convention: BoxConvention = dataclasses.field(default_factory=BoxConvention)
+    asks_for_label: bool = True
 
     def build_index(self, url: str, name: str) -> ShardIndex:
         """Index one table without reading its images.
@@ -98,6 +102,13 @@ class ImageTables:
         rows = [(group, row) for group, size in enumerate(file.group_sizes) for row in range(size)]
         keys, extensions = _derive_keys_and_extensions(paths, len(rows))
         label_sets = self._read_labels(file)
+        if _is_download(file.schema):
+            keys = list(map(str, file.read_column("key")))
+            is_kept = [status == "success" for status in file.read_column("status")]
+            rows, keys = list(compress(rows, is_kept)), list(compress(keys, is_kept))
+            label_sets = list(compress(label_sets, is_kept))
+            extensions = list(compress(extensions, is_kept))
+            box_fields = list(compress(box_fields, is_kept))
         labels = np.array([own[0] if own else -1 for own in label_sets], dtype=np.int64)
 
         def get_members(position: int) -> Mapping[str, Any]:
@@ -112,7 +123,7 @@ class ImageTables:
                 members["json"] = ExtendedJson(members.get("json"), box_fields[position])
             return members
 
-        stamp = reader.stamp
+        stamp = f"{reader.stamp} by key" if _is_download(file.schema) else reader.stamp
         if box_fields or self.label_separator or any(own[1:] for own in label_sets):
             stamp += (
                 f" {self.convention.box_format} {self.convention.box_units} {self.label_separator}"
@@ -137,6 +148,8 @@ class ImageTables:
         """Return the columns that the labels and the boxes come from. No boxes are counted."""
         columns = join_examples(self._class_columns) or self._label_column
         box_source, notes = self._boxes.describe()
+        if _is_download(self._first_file.schema):
+            notes.append("Rows whose status is not success are failed downloads, and are left out.")
         return SourceDescription(
             class_source=f"the column {columns}" if columns else "",
             box_source=box_source,
@@ -221,12 +234,21 @@ class ImageTables:
         if self.label:
             return self._find_named_column(self.label) if isinstance(self.label, str) else None
         if declared := _list_declared_columns(schema, "ClassLabel"):
-            return find_label_column(declared) or declared[0]
-        lists = (column.name for column in schema if _is_list_of_scalars(column))
-        scalars = (column.name for column in schema if _is_scalar(column))
-        # Beside boxes, a list of classes has one class per box.
-        return find_label_column(scalars) or (
-            None if self._boxes.column else find_label_column(lists)
+            choices = self._list_label_columns(declared) or declared
+        else:
+            choices = self._list_label_columns([x.name for x in schema if _is_scalar(x)])
+        if not (choices or self._boxes.column):  # Beside boxes, a list has one class per box.
+            choices = self._list_label_columns([x.name for x in schema if _is_list_of_scalars(x)])
+        if len(choices) > 1 and self.asks_for_label:
+            raise UsageError(ask_for_column("dataset.label", self.urls[0], choices, schema.names))
+        return next(iter(choices), None)
+
+    def _list_label_columns(self, names: Sequence[str]) -> list[str]:
+        """Apply `list_label_columns` to some columns of the first file."""
+        return list_label_columns(
+            names,
+            lambda name: list(map(format_cell, self._first_file.read_column(name))),
+            names_only=self.labels == "names",
         )
 
     @cached_property
@@ -351,6 +373,11 @@ def _build_value_error(url: str, value: str, expected: str) -> UsageError:
         f"dataset.path: Expected {expected} in {url}, but found {value!r}. Correct the labels in "
         "this table."
     )
+
+
+def _is_download(schema: pa.Schema) -> bool:
+    """Return whether img2dataset has written a table, with a row for each attempted download."""
+    return {"key", "status", "error_message"}.issubset(schema.names)
 
 
 def _list_json_columns(schema: pa.Schema) -> tuple[str, ...]:

@@ -57,6 +57,7 @@ class Sample:
             attribute.
         box_fit: The setting `dataset.box_fit`.
         class_names: The model's class names, among which the classes of boxes are looked up.
+        has_class_target: Whether the run explains a class, as opposed to another kind of answer.
         dataset: The `Shards` that the sample was read from. Its other images decide whether a file
             outside the dataset, such as a mask, belongs to this sample alone.
     """
@@ -74,6 +75,7 @@ class Sample:
     absent_label: int | None = None
     box_fit: str | None = None
     class_names: Sequence[str] = field(default=(), repr=False)
+    has_class_target: bool = True
     dataset: Any = field(default=None, repr=False, compare=False)
 
     def __getstate__(self) -> dict[str, Any]:

@@ -23,6 +23,7 @@ from .classes.class_names import (
     are_names_numbered_from_one,
     parse_class_names,
     read_class_names,
+    read_names_by_key,
 )
 from .classes.labels import parse_label_value
 from .listings import shared_listing
@@ -59,7 +60,17 @@ class ShardClasses(ShardSource):
             return self.own_class_names or None
         if self.class_names == "imagenet":
             return [spellings[0] for spellings in load_imagenet_spellings()]
+        if self.names_by_own_name:
+            return [self.names_by_own_name[name] for name in self.own_class_names]
         return read_class_names("dataset.class_names", self.class_names, CLASS_NAMES_ADVICE)
+
+    @cached_property
+    def names_by_own_name(self) -> dict[str, str]:
+        """The object in `class_names`, if it has a name for each of the data's own classes."""
+        if self.class_names in (None, "imagenet") or not self.own_class_names:
+            return {}
+        names_by_key = read_names_by_key(str(self.class_names))
+        return names_by_key if names_by_key.keys() >= set(self.own_class_names) else {}
 
     def list_unmatched_names(self) -> list[str]:
         """Return the data's own class names, if `class_names` has none of them and renames them."""
@@ -235,7 +246,7 @@ class ShardClasses(ShardSource):
         """
         if self.class_names is None or not self.own_class_names:
             return None
-        if self._lists_tar_classes:
+        if self._lists_tar_classes or self.names_by_own_name:
             return None
         listed = self._readable_class_names if self._tar_class_names else self.names() or []
         matches = match_class_names(self.own_class_names, expand_class_spellings(listed))

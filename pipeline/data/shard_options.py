@@ -24,7 +24,8 @@ class ShardOptions:
     # Where the label is stored: cls, or json.<field>. For a list or table, the name of a column, or
     # a list with one column of zeros and ones per class.
     label: str | list[str] = "cls"
-    # imagenet, <file>.json or <file>.txt. null uses the dataset's own class names, if it has any.
+    # imagenet, <file>.txt, or <file>.json with a list or with names by number or folder.
+    # null uses the dataset's own class names, if it has any.
     class_names: str | None = None
     # Use only this split or fold, as given by a directory, manifest, list or JSON. train+val
     # joins two.
@@ -67,6 +68,8 @@ class ShardOptions:
     box_format: str | None = setting(None, later=True)
     # pixels, fractions or percent. null decides by the numbers.
     box_units: str | None = setting(None, later=True)
+    # The column of a list of boxes that holds their classes. none says that they have no classes.
+    box_class: str | None = setting(None, later=True)
     # For boxes that were drawn on resized copies: [width, height] of all copies, or their scale,
     # such as 0.5 for half the image's sides. 1 confirms boxes or masks that a run has doubted.
     box_size: float | list[float] | None = setting(None, later=True)
@@ -129,4 +132,4 @@ class ShardOptions:
     @property
     def _box_convention(self) -> BoxConvention:
         """The settings for the coordinates of boxes."""
-        return BoxConvention(self.box_format, self.box_units)
+        return BoxConvention(self.box_format, self.box_units, box_class=self.box_class)

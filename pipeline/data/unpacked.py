@@ -18,7 +18,7 @@ from .annotations.attachment import AttachedBoxes, attach_found_boxes, attach_na
 from .annotations.image_lists import AnnotatedImages, is_annotation_file
 from .classes.label_hints import suggest_label_list
 from .classes.label_sets import encode_label_members
-from .description import SourceDescription, describe_reader
+from .description import LeftOutFile, SourceDescription, describe_reader
 from .file_types import METADATA_FILE_NAMES, TABLE_SUFFIXES
 from .folder_form import choose_tables, list_unread_files
 from .folders.directory_walk import walk_files
@@ -32,6 +32,7 @@ from .packers.csv_file import CsvFile
 from .packers.entries import Entry, Reader, count_entries
 from .packers.image_files import ImageFiles
 from .packers.inspection import PlannedSample, format_missing_images, inspect_entries
+from .packers.json_labels import JsonLabelledFiles
 from .packers.list_formats import LIST_SUFFIXES
 from .packers.metadata_lists import (
     CombinedLists,
@@ -111,14 +112,29 @@ class Images(Shards):
             source = replace(source, form="a folder" if directory else "separate files")
             if stray_reason := self._folder_lists[1]:
                 notes.append(stray_reason)
-            names = (file.name for file in left_out)
-            is_unlabelled = not self._attached_boxes and bool((indexes[0].labels < 0).any())
-            label_list = suggest_label_list(names, has_unlabelled_images=is_unlabelled)
-            if label_list and not stray_reason:
-                notes.append(f"If {label_list} has the labels, give that file as the dataset.")
-        elif directory:
+            elif advice := self._suggest_label_list(left_out):
+                notes.append(advice)
+        elif directory and not isinstance(self._reader, JsonLabelledFiles):
             left_out += list_unlisted_images(directory, entries)
         return replace(source, form=source.form or "several lists", left_out=left_out, notes=notes)
+
+    def suggest_labels(self) -> str:
+        """Say where the labels of images without any may be, or return an empty string."""
+        reader = None if self._tables else self._reader
+        if isinstance(reader, CsvFile):
+            return f"The columns of the list are {', '.join(reader.header)}."
+        if not isinstance(reader, ImageFiles):
+            return ""
+        if reader.json_files:
+            return "JSON files lie beside the images, so dataset.label=json.label may read them."
+        return self._suggest_label_list(reader.describe().left_out)
+
+    def _suggest_label_list(self, left_out: Sequence[LeftOutFile]) -> str:
+        """Name an unread file that seems to list the labels, if there is one."""
+        is_unlabelled = not self._attached_boxes and bool((self._file_index.labels < 0).any())
+        names = (file.name for file in left_out)
+        label_list = suggest_label_list(names, has_unlabelled_images=is_unlabelled)
+        return label_list and f"If {label_list} has the labels, give that file as the dataset."
 
     @cached_property
     def _archived_folder(self) -> None:
@@ -232,9 +248,15 @@ class Images(Shards):
         if not urls:
             return None
         # The JSON of a table's sample has all simple columns, and is read as the JSON in a tar.
-        label = None if str(self.label).startswith("json.") else self._label_columns
+        is_json = str(self.label).startswith("json.")
         return ImageTables(
-            urls, self.image, self.labels, label, self.label_separator, self._box_convention
+            urls,
+            self.image,
+            self.labels,
+            None if is_json else self._label_columns,
+            self.label_separator,
+            self._box_convention,
+            asks_for_label=not is_json,
         )
 
     @shared_listing
@@ -257,18 +279,21 @@ class Images(Shards):
             return self._build_list_reader(directory or "/", name)
         if readers := self._folder_lists[0]:
             return readers[""] if "" in readers else CombinedLists(readers=readers)
-        if self._label_columns:
-            raise UsageError(
-                f"dataset.label={self.label}: {self.path} has no list that could have this column. "
-                "Give the list itself as the dataset, or remove dataset.label."
-            )
-        return ImageFiles(
+        files = ImageFiles(
             patterns=self._paths,
             labels=self.labels,
             class_level=self.class_level,
             all_images=self.all_images,
             class_in_name=self.class_in_name,
         )
+        if str(self.label).startswith("json.") and files.json_files:
+            return JsonLabelledFiles(files=files, field=str(self.label).removeprefix("json."))
+        if self._label_columns:
+            raise UsageError(
+                f"dataset.label={self.label}: {self.path} has no list that could have this column. "
+                "Give the list itself as the dataset, or remove dataset.label."
+            )
+        return files
 
     def _build_list_reader(self, root: str, name: str) -> CsvFile:
         """Build the reader for the list `name` in the directory `root`."""
@@ -283,6 +308,7 @@ class Images(Shards):
             image_root=self.image_root,
             box_format=self.box_format,
             box_units=self.box_units,
+            box_class=self.box_class,
         )
 
     @property

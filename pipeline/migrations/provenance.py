@@ -37,7 +37,18 @@ def upgrade_provenance(provenance: Mapping[str, Any]) -> dict[str, Any]:
         for component in _iter_components(settings):
             if _get_own_module(component) == "kernel_shap":
                 component.setdefault("read", "probability")
-    return {**provenance, "config": settings}
+    return {**provenance, "config": settings} | _withdraw_confirmations(provenance)
+
+
+def _withdraw_confirmations(provenance: Mapping[str, Any]) -> dict[str, Any]:
+    """Show a preprocessing as assumed if version 0.7 has confirmed it merely by its accuracy."""
+    if not isinstance(facts := provenance.get("model_facts"), dict):
+        return {}
+    upgraded = {
+        name: fact | {"source": "assumed"} if fact.get("source") == "confirmed" else fact
+        for name, fact in facts.items()
+    }
+    return {"model_facts": upgraded}
 
 
 def describe_corrections(provenance: Mapping[str, Any]) -> dict[str, Any]:

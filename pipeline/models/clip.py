@@ -27,7 +27,7 @@ from .loading import hash_weights, prepare_model
 from .model import Model
 from .prototypes import Prototypes
 from .settings import Device, OutputKind, Plugins, check_model_settings
-from .sources import OUTPUT_KEY, assign_sources
+from .sources import OUTPUT_KEY, PROTOTYPE_OUTPUT, assign_sources
 from .tasks.embedders import Embedder
 from .text_encoders import EncoderPair, TextEncoder, build_text_embedder
 
@@ -104,7 +104,8 @@ class Clip:
             module.pretrained_cfg = {"architecture": encoders.architecture}
         encoder_name = self.name.removeprefix(openclip.NAME_PREFIX).rstrip("/").rpartition("/")[2]
         source = encoders.preprocessing_source
-        output_source = GIVEN if self.output else source
+        default_source = PROTOTYPE_OUTPUT if source.kind == "assumed" else source
+        output_source = GIVEN if self.output else default_source
         model = prepare_model(
             module,
             name=self.label or f"{encoder_name}@{weights_hash[:8]}",

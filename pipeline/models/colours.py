@@ -137,11 +137,3 @@ class Colours:
 def mix_channels(matrix_OI: Tensor, images_IHW: Tensor) -> Tensor:
     """Multiply each pixel of an image or a batch by a matrix."""
     return torch.einsum("oi,...ihw->...ohw", matrix_OI, images_IHW)
-
-
-def remove_palette(model_settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a model's settings without the palette, which changes no input of an image."""
-    settings = dict(model_settings)
-    if COLOURS_KEY in (given := settings.get("preprocessing") or {}):
-        settings["preprocessing"] = {key: given[key] for key in given if key != COLOURS_KEY}
-    return settings

@@ -17,7 +17,7 @@ from .loading import hash_weights, prepare_model, run_trial_forward
 from .model import Model
 from .prototypes import Prototypes, read_prototype_names, read_prototype_training, read_prototypes
 from .settings import Device, OutputKind, Plugins, check_model_settings
-from .sources import IMAGE_PROCESSOR, OUTPUT_KEY, assign_sources
+from .sources import IMAGE_PROCESSOR, OUTPUT_KEY, PROTOTYPE_OUTPUT, assign_sources
 
 DEFAULT_SCALE = 100.0
 HEAD_FILE = Source("recorded", "the file of prototypes")
@@ -171,7 +171,7 @@ class DualEncoder:
         else:
             architecture = getattr(module, "pretrained_cfg", {}).get("architecture")
             encoder_name = architecture or self.name.removeprefix(openclip.NAME_PREFIX)
-        output_source = GIVEN if self.output else Source("assumed", "the default")
+        output_source = GIVEN if self.output else PROTOTYPE_OUTPUT
         return prepare_model(
             module,
             name=self.label or f"{encoder_name}@{weights_hash[:8]}",

@@ -1,12 +1,14 @@
 """Recognise a network that takes plain pixels, and subtracts a mean colour from them itself."""
 
+from collections.abc import Mapping
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
-from .layers import get_module_dtype, make_example_image
+from .layers import get_module_device, get_module_dtype, make_example_image
+from .questions import QuestionNetwork
 
 TOLERANCE = 1e-2
 """The error of the fitted normalisation, which allows for a network in 16 bits."""
@@ -26,12 +28,16 @@ class _FirstConvolution(TorchFunctionMode):
 
 
 @torch.no_grad()
-def find_inner_zero(module: nn.Module, device: torch.device, size: tuple[int, ...]) -> list[float]:
+def find_inner_zero(module: nn.Module, preprocessing: Mapping[str, Any]) -> list[float]:
     """Return the value of each channel that reaches the first convolution as 0.
 
-    The list is empty unless each channel is scaled and shifted by a fixed amount on its way there.
+    The list is empty unless the preprocessing subtracts no mean, and each channel is scaled and
+    shifted by a fixed amount on its way there.
     """
-    noise_1CHW = make_example_image(size).sigmoid()
+    if isinstance(module, QuestionNetwork) or any(preprocessing.get("mean", [1])):
+        return []
+    device = get_module_device(module)
+    noise_1CHW = make_example_image(preprocessing["input_size"]).sigmoid()
     seen = []
     for x_1CHW in (torch.zeros_like(noise_1CHW), torch.ones_like(noise_1CHW), noise_1CHW / 2):
         with _FirstConvolution() as recorder:

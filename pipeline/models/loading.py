@@ -23,6 +23,7 @@ from .examination import (
     examine_network,
     translate_network_errors,
 )
+from .inner_normalisation import find_inner_zero
 from .layers import get_module_device, get_module_dtype, make_example_image
 from .loose_state import describe_device_error, move_loose_state
 from .merged_layers import MergedNetwork
@@ -95,6 +96,7 @@ def prepare_model(
     x_1CHW = x_1CHW.to(get_module_device(module), get_module_dtype(module))
     logits_1K = run_trial_forward(module, x_1CHW, 1 if output == "scalar" else 2)
     check_class_count(logits_1K.shape[1], output)
+    inner_zero = find_inner_zero(module, preprocessing)
 
     # A fused activation turns NaN into 0, and would hide that a masked image has no output.
     may_fuse = is_trusted or _is_finite_on_blank_image(module, x_1CHW)
@@ -105,6 +107,7 @@ def prepare_model(
         module=optimised,
         merged_network=None if optimised is module else MergedNetwork(optimised, module),
         preprocessing=preprocessing,
+        inner_zero=inner_zero,
         device=torch.device(device),
         name=name,
         weights_hash=weights_hash,

@@ -25,10 +25,10 @@ from .layer_outputs import record_layer_outputs
 from .layers import get_module_dtype, make_example_image
 from .logits_adapter import LogitsOf
 from .merged_layers import ORIGINAL_LAYERS, MergedNetwork, trace_output_use
-from .preprocessing import ImagePreprocessor
+from .preprocessing import PREPROCESSING_KEYS, ImagePreprocessor
 from .questions import QuestionNetwork, get_layer_name
 from .settings import OutputKind
-from .sources import MODEL_OBJECT, OUTPUT_KEY, describe_output, mention_crop_rounding
+from .sources import CONVENTIONS, MODEL_OBJECT, OUTPUT_KEY, describe_output, mention_crop_rounding
 from .tokens import TRIAL_LOCK, PlainTransformer, find_plain_transformer
 
 
@@ -43,7 +43,7 @@ class Model:
             crop_mode.
         palette: What the user's transform makes of colours, if the mean and std do not tell.
         inner_zero: The input that the network's own normalisation turns into 0, for each channel.
-            `masking=zero` fills with it. It is empty unless `explain` has found such a step.
+            `masking=zero` fills with it. It is empty if the network has no such step.
         device: The device that holds the weights.
         name: The name in rows and figures. It identifies the weights, as `resnet18.a1_in1k` does.
         weights_hash: A hash of the weights, which is part of every row's fingerprint.
@@ -191,17 +191,20 @@ class Model:
         source = self.sources.get(OUTPUT_KEY)
         return facts | describe_output(self.module, self.output, source, self._example_logits_1K)
 
-    def is_guessed(self, key: str) -> bool:
-        """Check whether neither the user nor the model has stated a key of the preprocessing.
-
-        Args:
-            key: A key of `preprocessing`, such as `mean`.
+    def list_unstated_keys(self) -> list[str]:
+        """Find the keys of the preprocessing that neither the user nor the model has stated.
 
         Returns:
-            True for a guess. Nothing is guessed about inputs that the user's own code has prepared.
+            Keys such as `mean`. There are none if the user's own code has prepared the inputs.
         """
-        source = self.sources.get(key)
-        return TRANSFORM_KEY not in self.sources and source is not None and source.kind == "assumed"
+        if TRANSFORM_KEY in self.sources:
+            return []
+        sources = {key: self.sources.get(key, MODEL_OBJECT) for key in PREPROCESSING_KEYS}
+        return [
+            key
+            for key, source in sources.items()
+            if source.kind == "assumed" and source not in CONVENTIONS
+        ]
 
     @property
     def skips_softmax(self) -> bool:

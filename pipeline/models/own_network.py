@@ -19,7 +19,7 @@ from .model import Model
 from .own_preprocessing import DEFAULT_PREPROCESSING, remove_imagenet_crop
 from .recorded_options import TRAINING_ARGUMENT, RecordedOptions, mark_architecture
 from .settings import Device, OutputKind, Plugins, check_model_settings
-from .sources import describe_release
+from .sources import OUTPUT_KEY, UNSTATED_OUTPUT, describe_release
 from .weight_files.checkpoint_copies import CheckpointCopy
 from .weight_files.loading_code import format_call
 from .weight_files.normalising_buffers import read_normalisation
@@ -48,12 +48,11 @@ class OwnNetwork:
     cam_layer: str | None = None
     # Keyword arguments for the class or function, such as {classes: 7}.
     kwargs: dict[str, Any] = field(default_factory=dict)
-    # Overrides of input_size, mean, std, crop_pct, crop_mode or interpolation. A run asks for
-    # the size, mean and std unless the checkpoint or the labels decide them. The default crop is
-    # ImageNet's at 224 x 224 pixels. At any other input_size, the whole image is resized.
+    # The input_size, mean, std, crop_pct, crop_mode and interpolation of the training. A run asks
+    # for each key that the checkpoint does not record, unless the key changes no image.
     preprocessing: dict[str, Any] = field(default_factory=dict)
     # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
-    # (one number). null infers it from the outputs.
+    # (one number). null infers it from the outputs and the labels, or else a run asks for it.
     output: OutputKind | None = None
     # Increase this number to compute all rows again. Only `run` notices an edit.
     version: int = 1
@@ -70,6 +69,11 @@ class OwnNetwork:
         variant = {key: value for key, value in kwargs.items() if key not in CLASS_COUNT_ARGUMENTS}
         mark_architecture(module, self.name, variant)
         preprocessing, sources = self._complete_preprocessing(recorded)
+        if not self.output:
+            release = find_file_release(self.weights)
+            sources[OUTPUT_KEY] = (
+                describe_release(release.name, has_its_weights=True) if release else UNSTATED_OUTPUT
+            )
         weights_hash = hash_weights(module)
         model = prepare_model(
             module,

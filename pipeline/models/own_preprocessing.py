@@ -6,7 +6,7 @@ from typing import Any
 from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD
 
 from ..core.facts import Source
-from .sources import assign_sources
+from .sources import IMAGENET_DEFAULTS, OWN_SIZE_DEFAULTS, assign_sources
 
 DEFAULT_PREPROCESSING = {
     "input_size": (3, 224, 224),
@@ -16,9 +16,7 @@ DEFAULT_PREPROCESSING = {
     "crop_pct": 0.875,
     "crop_mode": "center",
 }
-"""The standard ImageNet preprocessing, which most other datasets are trained with too."""
-IMAGENET_DEFAULTS = Source("assumed", "the defaults for ImageNet")
-OWN_SIZE_DEFAULTS = Source("assumed", "the defaults for a network with its own input size")
+"""The standard ImageNet preprocessing, with which a network is loaded until a run asks for more."""
 
 
 def has_default_crop(sources: Mapping[str, Source]) -> bool:

@@ -24,11 +24,10 @@ from .loading import complete_class_names, hash_weights, set_training_mode
 from .loose_state import move_loose_state
 from .model import Model
 from .own_network import OwnNetwork
-from .own_preprocessing import IMAGENET_DEFAULTS
 from .recorded_options import RecordedOptions
 from .saved_program import PROGRAM_PLUGIN
 from .settings import Device, Plugins
-from .sources import assign_sources
+from .sources import IMAGENET_DEFAULTS, assign_sources
 from .weight_files.loading_code import format_call
 from .weight_files.weight_matching import WeightsMismatchError
 

@@ -15,6 +15,7 @@ from typing import Any, Self
 
 from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD
 
+from ..core.facts import Source
 from ..core.system.command_caches import cache_for_command
 from ..core.system.training_files import ARCHITECTURE_KEYS, read_options_beside, remove_hub_prefix
 from ..data.classes.label_sets import parse_literal
@@ -47,6 +48,11 @@ CLASS_INDEX_KEYS = ("class_to_idx", "idx_to_class", "id2label", "label2id", "lab
 CLASS_LIST_KEYS = ("class_names", "classes", "label_names")
 INTERPOLATIONS = ("nearest", "bilinear", "bicubic", "box", "hamming", "lanczos", NO_ANTIALIAS)
 CROP_MODES = ("center", "squash", "border")
+SCRIPT_ARGUMENTS = {
+    "timm": {"model", "train_interpolation", "hflip", "reprob"},
+    "torchvision": {"model", "val_resize_size", "val_crop_size", "interpolation"},
+}
+"""These identify a library's training script, which has exclusive classes."""
 HEAD_KEYS = ("output_size", "hidden_layers", "hidden_units")
 MIN_FEATURES = 512
 """Beside one of `HEAD_KEYS`, an `input_size` from this number on counts a head's features."""
@@ -193,6 +199,13 @@ class RecordedOptions:
     def list_sources(self, n_channels: int) -> Sources:
         """Return the source of each recorded key of a data config."""
         return dict.fromkeys(self._read_preprocessing(n_channels), CHECKPOINT)
+
+    def vouch_for(self, release: Source, library: str) -> Source:
+        """Return the source of a release's values, which the library's script uses by default."""
+        has_used_script = any(SCRIPT_ARGUMENTS[library] <= x.keys() for x in self.sections)
+        if release.kind == "assumed" and has_used_script:
+            return Source("recorded", f"the defaults of {library}'s training script")
+        return release
 
     def announce(self, model: Model) -> None:
         """Name the recorded options that the settings override.

@@ -26,6 +26,7 @@ from .model import Model
 from .own_preprocessing import DEFAULT_PREPROCESSING, remove_imagenet_crop
 from .recorded_options import RecordedOptions
 from .settings import Device, OutputKind, Plugins, check_model_settings
+from .sources import OUTPUT_KEY, UNSTATED_OUTPUT
 from .weight_files.checkpoint_entries import iter_sections
 
 PROGRAM_PLUGIN = "torch"
@@ -50,11 +51,11 @@ class GraphFile:
     name: str
     # The model's name in rows and figures. null gives <file name>@<start of the file's hash>.
     label: str | None = None
-    # Overrides of input_size, mean, std, crop_pct, crop_mode or interpolation. The default is
-    # what the file records, or else that of model=module.
+    # The input_size, mean, std, crop_pct, crop_mode and interpolation of the training. A run asks
+    # for each key that the file does not record, unless the key changes no image.
     preprocessing: dict[str, Any] = field(default_factory=dict)
     # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
-    # (one number). null infers it from the outputs.
+    # (one number). null infers it from the outputs and the labels, or else a run asks for it.
     output: OutputKind | None = None
 
     def __post_init__(self):
@@ -81,7 +82,7 @@ class GraphFile:
             precision=precision,
             output=self.output,
             class_names=recorded.class_names,
-            sources=sources,
+            sources=sources | {OUTPUT_KEY: GIVEN if self.output else UNSTATED_OUTPUT},
         )
         recorded.announce(model)
         return model

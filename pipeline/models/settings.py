@@ -6,9 +6,10 @@ from typing import Any, Literal, get_args
 
 import torch
 
-from ..core.facts import GIVEN, Source
+from ..core.facts import GIVEN, RELEASE_CHOICE, Source
 from ..core.system.counts import join_words
 from ..errors import UsageError
+from .colours import COLOURS_KEY
 from .preprocessing import CHANNELS_KEY, PREPROCESSING_KEYS, check_input_size
 
 PRECISION_DTYPES = {"fp32": torch.float32, "bf16": torch.bfloat16}
@@ -39,6 +40,15 @@ def check_model_settings(
             f"{', '.join(PREPROCESSING_KEYS)}, {CHANNELS_KEY}."
         )
     check_input_size(preprocessing)
+
+
+def remove_input_notes(model_settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Remove the palette and the choice of the release, which change no input of an image."""
+    settings = dict(model_settings)
+    if isinstance(given := settings.get("preprocessing"), Mapping):
+        notes = (COLOURS_KEY, RELEASE_CHOICE)
+        settings["preprocessing"] = {key: given[key] for key in given if key not in notes}
+    return settings
 
 
 def advise_on_keys(keys: Collection[str]) -> str:
@@ -99,11 +109,12 @@ class ArchitectureSettings:
     # for timm. The number of classes is read from the weights.
     kwargs: dict[str, Any] = field(default_factory=dict)
     # Overrides of the release's input_size, mean, std, crop_pct, crop_mode or interpolation.
-    # Weights that are not a release start from the values of the default release.
+    # For other weights, a run asks for the keys that the checkpoint does not record, and
+    # model.preprocessing=release chooses the release's values for them.
     preprocessing: dict[str, Any] = field(default_factory=dict)
     # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
-    # (one number). null is softmax, unless the images have several labels and the weights do not
-    # record it.
+    # (one number). null is softmax for a release, or if the labels show that the classes are
+    # exclusive. Otherwise a run asks for it.
     output: OutputKind | None = None
 
     def __post_init__(self):

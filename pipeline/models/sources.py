@@ -2,11 +2,12 @@
 
 from collections.abc import Collection, Mapping
 from dataclasses import replace
+from typing import Any
 
 import torch
 from torch import Tensor, nn
 
-from ..core.facts import GIVEN, Fact, Source
+from ..core.facts import GIVEN, RELEASE_CHOICE, Fact, Source
 from .logits_adapter import LogitsOf
 from .outputs import expand_binary_logit, invert_sigmoid, invert_softmax
 from .preprocessing import PREPROCESSING_KEYS
@@ -23,9 +24,17 @@ FIXED_SIZE_SOURCES: Sources = dict.fromkeys(("input_size", "crop_mode"), FIXED_S
 """Detectors and segmenters keep an image's aspect ratio in their libraries, but not in a batch."""
 MODEL_OBJECT = Source("given", "the model's loader")
 """The source of the values of a `Model` that the user's own code has built."""
+CHANNEL_AVERAGE = Source("assumed", "the release's average over its channels")
+CONVENTIONS = (FIXED_SIZE, CHANNEL_AVERAGE)
+"""No training has decided these values, so the user cannot be asked for them."""
+IMAGENET_DEFAULTS = Source("assumed", "the defaults for ImageNet")
+OWN_SIZE_DEFAULTS = Source("assumed", "the defaults for a network with its own input size")
+NO_PROCESSOR = Source("assumed", "the defaults for a model without an image processor")
+UNSTATED_OUTPUT = Source("assumed", "the default")
+PROTOTYPE_OUTPUT = Source("assumed", "the default for prototypes")
+CHOSEN_RELEASE = Source("given", "the release that your settings choose")
 
 _NETWORK = Source("recorded", "the network")
-_DEFAULT_OUTPUT = Source("assumed", "the default")
 _ACTIVATIONS = {
     "softmax": "a softmax over the classes",
     "sigmoid": "a sigmoid for each class",
@@ -37,6 +46,18 @@ _ACTIVATIONS = {
 def describe_release(name: str, *, has_its_weights: bool) -> Source:
     """Return the source of a release's values, which are only assumed for any other weights."""
     return Source("recorded" if has_its_weights else "assumed", f"the release {name}")
+
+
+def has_release(source: Source) -> bool:
+    """Check whether an unstated value is that of the architecture's release."""
+    without_release = (*CONVENTIONS, IMAGENET_DEFAULTS, OWN_SIZE_DEFAULTS, NO_PROCESSOR)
+    return source.kind == "assumed" and source not in without_release
+
+
+def choose_release(sources: Sources, given: Mapping[str, Any]) -> dict[str, Source]:
+    """Return the sources that change if `model.preprocessing` chooses the release."""
+    keys = sources.keys() & PREPROCESSING_KEYS if given.get(RELEASE_CHOICE) else ()
+    return {key: CHOSEN_RELEASE for key in keys if has_release(sources[key])}
 
 
 def assign_sources(
@@ -75,7 +96,7 @@ def describe_output(
     elif skips_softmax or is_normalised:
         returned = "log-probabilities"
     if source is None or source.kind == "assumed":
-        source = _NETWORK if returned.endswith("probabilities") else _DEFAULT_OUTPUT
+        source = _NETWORK if returned.endswith("probabilities") else UNSTATED_OUTPUT
 
     gradients, gradients_text = "logits", "gradients follow the logits"
     if getattr(module, "detach_input", False):

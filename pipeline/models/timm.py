@@ -33,7 +33,7 @@ from .settings import (
     Plugins,
     check_class_count,
 )
-from .sources import OUTPUT_KEY, assign_sources, describe_release
+from .sources import CHANNEL_AVERAGE, OUTPUT_KEY, assign_sources, describe_release
 from .timm_options import SHAPE_ARGUMENTS, find_recorded_release, read_recorded_kwargs
 from .transformers_utils import drop_placeholder_names
 from .weight_files.adapters import Adapter
@@ -74,9 +74,10 @@ class TimmModel(ArchitectureSettings):
         if "img_size" in self.kwargs and module.pretrained_cfg.get("fixed_input_size"):
             preprocessing["input_size"] = defaults["input_size"]
         source = find_preprocessing_source(module, self.name, self.weights)
+        source = recorded.vouch_for(source, "timm")
         known = recorded.list_sources(defaults["input_size"][0])
         sources = assign_sources(
-            source, self.preprocessing, _list_adapted_keys(module, self.kwargs, known)
+            source, self.preprocessing, _list_adapted_keys(module, self.kwargs, source, known)
         )
         weights_hash = hash_weights(module)
         label = self.label or self._build_default_label(module, weights_hash)
@@ -433,13 +434,13 @@ def find_preprocessing_source(module: Any, name: str, weights: str) -> Source:
 
 
 def _list_adapted_keys(
-    module: Any, kwargs: Mapping[str, Any], recorded: Mapping[str, Source]
+    module: Any, kwargs: Mapping[str, Any], release: Source, recorded: Mapping[str, Source]
 ) -> dict[str, Source]:
     """Add the sources of the keys that `read_preprocessing` adapts to the user's `kwargs`."""
     config, sources = module.pretrained_cfg, dict(recorded)
-    if _read_input_channels(module, config["input_size"][0]) != len(config["mean"]):
-        averaged = Source("assumed", "the release's average over its channels")
-        sources = dict.fromkeys(("mean", "std"), averaged) | sources
+    is_averaged = _read_input_channels(module, config["input_size"][0]) != len(config["mean"])
+    if is_averaged and release.kind == "recorded":
+        sources = dict.fromkeys(("mean", "std"), CHANNEL_AVERAGE) | sources
     if "img_size" in kwargs and config.get("fixed_input_size"):
         sources["input_size"] = GIVEN
     return sources

@@ -97,6 +97,9 @@ class TorchvisionModel(ArchitectureSettings):
         source = describe_release(release_name, has_its_weights=has_release)
         is_classifier = not isinstance(module, QuestionNetwork)
         recorded = RecordedOptions.read(self.weights if is_classifier else None, self.name)
+        source = recorded.vouch_for(source, "torchvision")
+        if isinstance(module, TorchvisionDetector):  # It resizes and normalises its images itself.
+            source = source._replace(kind="recorded")
         known = recorded.list_sources(preprocessing["input_size"][0])
         if not is_classifier:
             known = FIXED_SIZE_SOURCES

@@ -24,10 +24,9 @@ from .model import Model
 from .preprocessing import PREPROCESSING_KEYS
 from .recorded_options import RecordedOptions
 from .settings import Device, OutputKind, Plugins, advise_on_keys, check_model_settings
-from .sources import FIXED_SIZE_SOURCES, IMAGE_PROCESSOR, OUTPUT_KEY, assign_sources
+from .sources import FIXED_SIZE_SOURCES, IMAGE_PROCESSOR, NO_PROCESSOR, OUTPUT_KEY, assign_sources
 from .tasks.transformers_tasks import CLASSIFICATION_TASK, LANGUAGE_TASK, Task, find_config_task
 from .transformers_utils import (
-    NO_PROCESSOR,
     build_default_preprocessing,
     describe_architecture,
     enable_position_interpolation,

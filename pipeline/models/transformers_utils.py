@@ -13,7 +13,6 @@ from safetensors import safe_open
 from torch import nn
 
 from ..core.components import compute_fingerprint
-from ..core.facts import Source
 from ..core.system.error_messages import format_one_line
 from ..core.system.signatures import read_parameters
 from ..errors import UsageError
@@ -26,7 +25,6 @@ OUTPUT_KIND_BY_PROBLEM_TYPE: dict[str | None, OutputKind] = {
     "multi_label_classification": "sigmoid",
     "regression": "scalar",
 }
-NO_PROCESSOR = Source("assumed", "the defaults for a model without an image processor")
 CONVERSION_VARIABLE = "DISABLE_SAFETENSORS_CONVERSION"
 """Without it, the library asks a bot on the hub to add safetensors to a repository without them."""
 INTERPOLATION_ARGUMENT = "interpolate_pos_encoding"

@@ -1,7 +1,6 @@
 """The tests of what the main job assumes, which `run` and `check` share."""
 
 from ..attribution.methods.feature_layer import list_read_layers
-from ..data.classes.label_sets import OTHER_LABELS_MEMBER
 from ..errors import UnusableMethodError, UsageError
 from ..inference.masking.pixel_masking import list_colour_needs
 from ..studies.base.work import Work
@@ -9,36 +8,17 @@ from .boxes import check_boxes
 from .masks import check_masks
 from .other_images import check_other_images
 
-MAX_INSPECTED_IMAGES = 512
-
 
 def check_assumptions(work: Work) -> None:
     """Run all tests that `docs/assumptions.md` assigns to the start of a run.
 
     A failed test raises UsageError, which names the setting that corrects the run.
     """
-    _check_output_kind(work)
     _check_read_layers(work)
     _check_colours(work)
     check_boxes(work)
     check_masks(work)
     check_other_images(work)
-
-
-def _check_output_kind(work: Work) -> None:
-    """Ask for `model.output` if the labels suggest sigmoids, and the model's source is silent."""
-    model, data = work.model, work.data
-    if model.output != "softmax" or model.has_imagenet_classes or work.answer is not None:
-        return
-    if model.facts["activation"].source != "assumed" or str(data.label).startswith("json."):
-        return
-    refs = work.iter_spread_refs(MAX_INSPECTED_IMAGES, ignored=("slice", "limit"))
-    if any(OTHER_LABELS_MEMBER in ref.members for ref in refs):
-        raise UsageError(
-            "model.output: Some images have several labels, and the model does not record how it "
-            "was trained. Set model.output=sigmoid if each label has a probability of its own, as "
-            "with a binary cross-entropy, or model.output=softmax if the classes are exclusive."
-        )
 
 
 def _check_read_layers(work: Work) -> None:

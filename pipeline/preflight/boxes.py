@@ -10,10 +10,11 @@ from ..attribution.metrics.boxes import Boxes
 from ..data import Sample, SampleRef
 from ..data.annotations.frames import SIZE_ADVICE, BoxFitError, turn_to_other_view
 from ..data.decoding.images import read_image_size
+from ..data.description import join_examples
 from ..data.members import read_sample_members
 from ..errors import UsageError
 from ..inference.answers.box import Box
-from ..inference.players.bounding_boxes import LabelledBox, read_labelled_boxes
+from ..inference.players.bounding_boxes import LabelledBox, find_model_classes, read_labelled_boxes
 from ..studies.base.work import Work
 from .box_readings import (
     CONFIRMING_ADVICE,
@@ -67,7 +68,7 @@ def check_boxes(work: Work) -> None:
         images = check_box_places(_read_boxed_images(work, field, form), work.data.box_size)
         rules = {reader.classes for reader in users if isinstance(reader, Boxes)} - {"all"}
         if rules and work.answer is None:
-            _check_box_classes(images, needs_class="target" in rules)
+            _check_box_classes(images)
 
 
 def read_boxed_image(
@@ -250,20 +251,31 @@ def _compare_readings(
     return better, judge.confirms_present_reading(rivals)
 
 
-def _check_box_classes(images: Sequence[BoxedImage], needs_class: bool) -> None:
-    """Refuse numbered classes of boxes that contradict the labels, if they choose among boxes."""
+def _check_box_classes(images: Sequence[BoxedImage]) -> None:
+    """Refuse classes of boxes that are not the model's, or whose numbers contradict the labels."""
     n_labelled = n_contradicting = 0
+    is_known_by_category: dict[object, bool] = {}
     for sample, boxes, _ in images:
-        categories = {box.category for box in boxes}
-        if sample.label is None or not all(isinstance(x, int) for x in categories):
-            continue
-        n_labelled += 1
-        n_contradicting += categories.isdisjoint(sample.known_classes)
-        needs_class |= len(categories) > 1
-    if needs_class and n_contradicting and _are_many(n_contradicting, n_labelled):
-        raise UsageError(
-            f"dataset.boxes: In {n_contradicting} of {n_labelled} sampled images, no box has the "
-            "number of the image's class, so the boxes of another class would be scored. Give the "
-            "boxes the names of their classes, or number them like the labels. To score all boxes "
-            "of an image, give the metric the setting classes=all."
+        categories = {box.category for box in boxes} - {None}
+        is_known_by_category |= {
+            category: bool(find_model_classes(category, sample.class_names))
+            for category in categories
+        }
+        if sample.label is not None and categories and all(isinstance(x, int) for x in categories):
+            n_labelled += 1
+            n_contradicting += categories.isdisjoint(sample.known_classes)
+    if is_known_by_category and not any(is_known_by_category.values()):
+        names = join_examples(sorted(map(str, is_known_by_category)))
+        problem = f"The classes of the boxes ({names}) are no classes of the model."
+    elif n_contradicting and _are_many(n_contradicting, n_labelled):
+        problem = (
+            f"In {n_contradicting} of {n_labelled} sampled images, no box has the number of the "
+            "image's class."
         )
+    else:
+        return
+    raise UsageError(
+        f"dataset.boxes: {problem} Give the boxes the names of the model's classes, which "
+        "dataset.class_names lists, or number them like the labels. To score all boxes of an "
+        "image, give the metric the setting classes=all."
+    )

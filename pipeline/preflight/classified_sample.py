@@ -1,10 +1,8 @@
 """A sample from all classes that grows on demand, with the model's predictions for it."""
 
-import time
 from collections import Counter
 from contextlib import suppress
 from dataclasses import replace
-from functools import cached_property
 from itertools import islice
 
 import numpy as np
@@ -15,13 +13,14 @@ from torch import Tensor
 from ..core.system.error_messages import format_one_line
 from ..data import Sample
 from ..data.classes.class_matching import ClassMapping
-from ..data.decoding.images import read_sample_image
 from ..data.shards import Shards
 from ..models import Model
 from ..studies.base.work import match_classes, preprocess_sample
 from .preprocessing import Variant
 from .sampling import survey_classes
 
+MAX_PASSES = 1024
+"""The search for a better set-up ends after this many passes, however long they take."""
 MAX_DRAWN_IMAGES = 2000
 MAX_FAILED_IMAGES = 64
 UNLABELLED_IMAGES = 8
@@ -42,9 +41,7 @@ class ClassifiedSample:
         size_by_label: The number of images of each of the data's own labels, in the indexed shards.
     """
 
-    def __init__(
-        self, model: Model, data: Shards, time_limit_s: float, threshold: float | None = None
-    ):
+    def __init__(self, model: Model, data: Shards, threshold: float | None = None):
         self.model = model
         self._threshold = threshold
         self.classes = match_classes(data, model)
@@ -58,15 +55,14 @@ class ClassifiedSample:
         n_classes = len(self.classes.model_indices or self.classes.names) or model.n_classes
         self.size_by_label, drawn = survey_classes(data, n_classes)
         self._drawn = islice(drawn, MAX_DRAWN_IMAGES)
-        self._deadline = time.monotonic() + time_limit_s
 
     def __len__(self) -> int:
         return len(self.labels)
 
     @property
-    def is_out_of_time(self) -> bool:
-        """Whether the time limit has passed."""
-        return time.monotonic() > self._deadline
+    def is_out_of_passes(self) -> bool:
+        """Whether the budget is spent."""
+        return len(self._logits) >= MAX_PASSES
 
     @property
     def label_N(self) -> np.ndarray:
@@ -78,16 +74,6 @@ class ClassifiedSample:
         """The weights that give each class the share that it has in the dataset."""
         _, class_N, counts = np.unique(self.label_N, return_inverse=True, return_counts=True)
         return np.array(self._class_sizes) / counts[class_N]
-
-    @cached_property
-    def image_hw(self) -> tuple[int, int] | None:
-        """The size of the image files of the first step, if they all have the same."""
-        n_channels = self.model.preprocessing["input_size"][0]
-        sizes = set()
-        for sample, _ in islice(self._images.values(), UNLABELLED_IMAGES):
-            image = read_sample_image(sample, n_channels)
-            sizes.add(image.shape[:2] if isinstance(image, np.ndarray) else image.size[::-1])
-        return sizes.pop() if len(sizes) == 1 else None
 
     def grow(self, n_images: int, variants: list[Variant]) -> bool:
         """Classify more images, also under some variants, and return whether there were any."""
@@ -102,7 +88,7 @@ class ClassifiedSample:
             may_have_labels = self.labels or any((self.classes.model_indices or {}).values())
             is_unlabelled = not may_have_labels and len(self._unlabelled) == UNLABELLED_IMAGES
             is_futile = is_unlabelled or self.failures.total() >= MAX_FAILED_IMAGES
-            if len(self._images) == n_images or is_futile or self.is_out_of_time:
+            if len(self._images) == n_images or is_futile or self.is_out_of_passes:
                 break
         return bool(self._images)
 

@@ -15,7 +15,7 @@ from torch import Tensor
 from ..data.classes.class_matching import ClassMapping
 from .class_orders import ClassOrders
 from .classified_sample import ClassifiedSample
-from .preprocessing import Variant, list_sizes, list_variants
+from .preprocessing import Variant, list_variants
 from .significance import SIGNIFICANCE_LEVEL, compute_sign_e_value
 
 IMAGES_PER_STEP = 32
@@ -34,8 +34,6 @@ MIN_GAIN = 0.15
 """Another set-up is far better if it raises the accuracy on the sample by this much."""
 MIN_GAIN_OF_MOVED_CLASSES = 0.6
 """An order that moves few classes is far better if it gains this much on their images."""
-MIN_GAIN_OVER_GUESS = 0.1
-"""This gain suffices against a guessed preprocessing. Sound models gain less from another crop."""
 MIN_CLEAR_ACCURACY = 0.7
 """A model that reaches this accuracy under another set-up is not merely weak."""
 MAX_LOST_CLASS_ACCURACY = 0.2
@@ -46,7 +44,7 @@ E_VALUE_TO_STOP = 500
 E_VALUE_OF_VARIANT = 100
 """This keeps the level of 5% for the five or so variants that suit a sound model equally well."""
 E_VALUE_TO_WARN = 20
-"""This much evidence suffices against a guess. Against a stated fact, it causes a warning."""
+"""This much evidence against a stated fact causes a warning."""
 MIN_MOVED_IMAGES = 3
 """An order with gaps needs no test if it corrects this many images."""
 MIN_SORTED_CLASSES = 5
@@ -80,8 +78,7 @@ class Alternative:
         misnames_outputs: Whether the labels are shifted or ImageNet's outputs have the dataset's
             names. No further evidence is needed then.
         may_be_weakness: Whether a weak or biased model could show the same gain.
-        is_flawless: Whether it corrects several images and leaves no mistake. That ends a guess.
-        replaces_guess: Whether it changes a value of the preprocessing that nobody has stated.
+        is_flawless: Whether it is an exchange of classes that leaves no mistake.
     """
 
     cause: str
@@ -96,7 +93,6 @@ class Alternative:
     misnames_outputs: bool = False
     may_be_weakness: bool
     is_flawless: bool = False
-    replaces_guess: bool = False
 
     @property
     def is_significant(self) -> bool:
@@ -163,7 +159,7 @@ def find_better_setup(
             is_poor = sample.mark_correct().mean() < MAX_UNRELATED_ACCURACY or is_at_chance(sample)
             may_be_chance = len(sample) < MAX_IMAGES_FOR_CHANCE and is_poor
             is_open = bool(promising) or (is_doubtful and needs_turns) or may_be_chance
-        may_grow = len(sample) < MAX_IMAGES and not sample.is_out_of_time
+        may_grow = len(sample) < MAX_IMAGES and not sample.is_out_of_passes
         if not (is_open and may_grow and sample.grow(IMAGES_PER_STEP, variants)):
             return best
 
@@ -209,7 +205,7 @@ def _screen_variants(sample: ClassifiedSample) -> list[Variant]:
     """Return the variants that correct enough mistakes. Most are dropped after a few images."""
     mistakes = np.flatnonzero(~sample.mark_correct()).tolist()
     error_rate = len(mistakes) / len(sample)
-    if error_rate <= 1 - GOOD_ACCURACY:
+    if error_rate <= 1 - GOOD_ACCURACY or not _can_be_judged(sample):
         return []
     needed_share = min(SOUGHT_GAIN / error_rate, 0.7)
 
@@ -217,22 +213,18 @@ def _screen_variants(sample: ClassifiedSample) -> list[Variant]:
         """Classify the mistakes and then the other images, until the variant has clearly failed."""
         n_corrected = n_lost = 0
         for n_tried, image in enumerate(mistakes, 1):
-            if sample.is_out_of_time:
+            if sample.is_out_of_passes:
                 return False
             n_corrected += sample.is_correct(image, variant)
             if bdtr(n_corrected, n_tried, needed_share) < SIGNIFICANCE_LEVEL:
                 return False
         for image in sorted(set(range(len(sample))) - set(mistakes)):
-            if sample.is_out_of_time or n_lost >= n_corrected:
+            if sample.is_out_of_passes or n_lost >= n_corrected:
                 return False
             n_lost += not sample.is_correct(image, variant)
         return True
 
-    model = sample.model
-    variants = [*list_variants(model.preprocessing), *list_sizes(model, sample.image_hw)]
-    return [
-        x for x in variants if (_can_be_judged(sample) or x.replaces_guess(model)) and passes(x)
-    ]
+    return list(filter(passes, list_variants(sample.model.preprocessing)))
 
 
 def _measure_label_probability(sample: ClassifiedSample, variant: Variant) -> float:
@@ -242,24 +234,18 @@ def _measure_label_probability(sample: ClassifiedSample, variant: Variant) -> fl
 
 
 def _compare_variant(sample: ClassifiedSample, variant: Variant) -> Alternative:
-    """Compare another preprocessing with the configured one.
-
-    A shortcut can explain a gain too, so some gains overrule only a guessed preprocessing, and not
-    one that the user or the checkpoint states.
-    """
+    """Compare another preprocessing with the configured one."""
     was_correct_N, is_correct_N = sample.mark_correct(), sample.mark_correct(variant)
     gain_N, label_N = is_correct_N.astype(int) - was_correct_N, sample.label_N
     # A wrong preprocessing costs whole classes. A shortcut costs only the images that contradict
-    # it, and other colours may happen to weaken it.
+    # it, and other colours may happen to weaken it. Seeing more of the image does not.
     restores_class = any(
         was_correct_N[label_N == label].mean() <= MAX_LOST_CLASS_ACCURACY
         and gain_N[label_N == label].mean() >= 0.5
         for label in set(label_N)
     )
-    is_guess = variant.replaces_guess(sample.model)
-    is_decisive = restores_class and not variant.hides_more and gain_N.mean() >= SOUGHT_GAIN
-    may_weaken_shortcut = not (is_guess or is_decisive)
-    min_gain = MIN_GAIN_OVER_GUESS if is_guess else MIN_GAIN
+    is_decisive = restores_class or variant.is_crop
+    may_weaken_shortcut = variant.hides_more or not is_decisive or gain_N.mean() < SOUGHT_GAIN
     # More contrast can help an undertrained model, and shifted colours can favour rare classes.
     is_undertrained = (
         variant.raises_contrast
@@ -276,15 +262,11 @@ def _compare_variant(sample: ClassifiedSample, variant: Variant) -> Alternative:
         is_correct_N=is_correct_N,
         e_value=compute_sign_e_value(gain_N),
         # A variant that leaves the model guessing beats a model that a shortcut misleads.
-        is_far_better=bool(gain_N.mean() >= min_gain) and not is_at_chance(sample, variant),
+        is_far_better=bool(gain_N.mean() >= MIN_GAIN) and not is_at_chance(sample, variant),
         is_promising=_is_promising(gain_N),
         may_be_weakness=any(
             (is_undertrained, helps_only_rare_classes, may_weaken_shortcut, is_untrained)
         ),
-        is_flawless=is_guess
-        and bool(is_correct_N.all())
-        and gain_N.sum() >= max(MIN_MOVED_IMAGES, SOUGHT_GAIN * len(gain_N)),
-        replaces_guess=is_guess,
     )
 
 

@@ -1,11 +1,9 @@
 """Resolve the facts of a set-up once its model and its data are loaded, before any long work.
 
-Two facts can be measured on labelled images: the preprocessing, which every result needs, and the
-order of the classes, which only some results need. `guesses` says when a sample supports them.
-
-- A given or recorded fact stands, unless another set-up is conclusively better.
-- A guess is confirmed if the sample supports it. Otherwise the command asks for the setting.
-- An order that no result needs never stops a command. If it does not fit, the labels are not used.
+- `unstated` asks for the preprocessing and the kind of output, if nobody has stated them.
+- A stated fact stands, unless another set-up is conclusively better on labelled images.
+- A guessed order of the classes needs the support of these images. An order that no result needs
+  never stops a command: if it does not fit, the labels are not used.
 """
 
 import json
@@ -15,29 +13,23 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ..analysis.statistics.label_fit import OVERRULING_ADVICE
-from ..core.facts import INPUT_CONFIRMED_KEY, OWN_TRANSFORM
-from ..core.storage import RunDir
+from ..core.facts import OWN_TRANSFORM, UNUSED_DEFAULTS_KEY
 from ..core.system.fact_lines import print_facts
 from ..data.shards import Shards
 from ..errors import UsageError
 from ..models import Model
 from ..models.prediction_table import TableModel
-from ..studies.base import load_row_kinds
 from ..studies.base.work import Work, match_dataset
 from ..studies.base.work.class_matching import describe_match, describe_surplus_classes
-from . import guesses
+from . import doubts
 from .classified_sample import ClassifiedSample
 from .input_scale import describe_other_normalisation, describe_wrong_scale
 from .label_agreement import IMAGES_PER_STEP, Alternative, find_better_setup
 from .label_shift import find_shift
+from .unstated import iter_stored_setups, require_statements
 
 logger = logging.getLogger(__name__)
 
-TIME_LIMIT_WARNING = (
-    "The check of the class order and the preprocessing reached its time limit, so it may have "
-    "missed a mistake."
-)
-TIME_LIMIT_S = 20.0
 MIN_MISSED_FACES = 16
 
 
@@ -51,8 +43,7 @@ class LabelCheck:
         stops: Whether the question stops the command. Otherwise it is a warning.
         alternative: A set-up that is far better than the configured one, if there is any.
         misfit: Why labels that no result needs are not used, if they are not.
-        confirms_input: Whether the sample supports all that is guessed about the preprocessing.
-        is_cut_short: Whether the time limit has ended the search for a better set-up.
+        has_unused_defaults: Whether the preprocessing has unstated values that change no image.
     """
 
     facts: dict[str, str] = field(default_factory=dict)
@@ -60,8 +51,7 @@ class LabelCheck:
     stops: bool = False
     alternative: Alternative | None = None
     misfit: str = ""
-    confirms_input: bool = False
-    is_cut_short: bool = False
+    has_unused_defaults: bool = False
 
     def build_error(self) -> UsageError:
         """Return the error that stops a command."""
@@ -69,7 +59,7 @@ class LabelCheck:
 
     def update_settings(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         """Return the settings through which the workers and the stored rows learn the outcome."""
-        changes: dict[str, Any] = {INPUT_CONFIRMED_KEY: True} if self.confirms_input else {}
+        changes: dict[str, Any] = {UNUSED_DEFAULTS_KEY: True} if self.has_unused_defaults else {}
         if self.misfit:
             changes["dataset"] = {**settings["dataset"], "class_outputs": []}
         return {**settings, **changes}
@@ -97,6 +87,7 @@ def resolve_facts(
     settings: Mapping[str, Any], model: Model, data: Shards, *, needs_labels: bool
 ) -> LabelCheck:
     """Check a command's set-up, with regard to its selection and to its run directory."""
+    has_unused_defaults = require_statements(settings, model, data, is_audit=_is_audit(settings))
     result = check_labels(settings, model, data, needs_labels=needs_labels)
     if (result.stops or result.misfit) and data.keys is not None:
         # A list of keys may select the model's mistakes, on which any change is an improvement.
@@ -105,8 +96,10 @@ def resolve_facts(
     is_objection = (result.stops or result.misfit) and not _is_audit(settings)
     if is_objection and _was_overruled(settings["out"], model, data):
         settings = {**settings, "label_check": "warn"}
-        return check_labels(settings, model, data, needs_labels=needs_labels)
-    return result
+        result = check_labels(settings, model, data, needs_labels=needs_labels)
+    if result.misfit and not result.alternative:  # Such labels do not settle the kind of output.
+        require_statements(settings, model, replace(data, class_outputs=[]), is_audit=False)
+    return replace(result, has_unused_defaults=has_unused_defaults)
 
 
 def check_labels(
@@ -115,8 +108,7 @@ def check_labels(
     """Test the facts that are needed. `needs_labels` says whether that includes the class order."""
     mode = settings["label_check"]
     if settings.get("answer") or model.output == "scalar":
-        question = "" if mode == "skip" else guesses.ask_for_input(guesses.list_open_keys(model))
-        return LabelCheck(question=question, stops=bool(question) and mode == "stop")
+        return LabelCheck()
     data, model, classes = match_dataset(settings, data, model)
     # All rows of a table were compared with the labels on reading.
     is_table = isinstance(model, TableModel)
@@ -126,7 +118,7 @@ def check_labels(
     if is_table:
         result = LabelCheck(question=describe_surplus_classes(data, model), stops=True)
     else:
-        sample = ClassifiedSample(model, data, TIME_LIMIT_S, settings.get("threshold"))
+        sample = ClassifiedSample(model, data, settings.get("threshold"))
         # Labels are kept at the user's wish, and the accuracy then depends on them.
         result = _measure(settings, sample, needs_labels=needs_labels, keeps_labels=mode == "warn")
         if result.misfit:
@@ -142,46 +134,42 @@ def _measure(
     """Classify a sample, and decide the order of the classes and then the preprocessing."""
     model, is_audit = sample.model, _is_audit(settings)
     is_untrained = settings["model"].get("weights") == "random"
-    misfit = guesses.describe_impossible_labels(sample, counts_classes=is_audit or not is_untrained)
+    misfit = doubts.describe_impossible_labels(sample, counts_classes=is_audit or not is_untrained)
     sample.grow(IMAGES_PER_STEP, [])
-    inputs, open_keys = sample.list_inputs(), guesses.list_open_keys(model, sample)
-    swapped_colours = "" if is_untrained or misfit else guesses.doubt_colours(sample)
+    # An audit reports a model that is at chance as such.
+    if not (is_untrained or (is_audit and len(sample))) and (question := doubts.doubt_head(sample)):
+        return LabelCheck(question=question, stops=True)
+    inputs = sample.list_inputs()
+    swapped_colours = "" if is_untrained or misfit else doubts.doubt_colours(sample)
     better = None if is_untrained or misfit else _find_alternative(settings, sample)
     if not (better or misfit) and settings.get("target") == "label":
         misfit = "" if is_untrained and len(sample) else _describe_unknown_people(sample)
     if not (is_untrained or misfit):
-        # An audit reports a model that is at chance under every order as such.
-        misfit = guesses.doubt_order(sample, better, is_needed=needs_labels, is_audit=is_audit)
+        misfit = doubts.doubt_order(sample, better, is_needed=needs_labels, is_audit=is_audit)
     is_explained = (better and better.is_conclusive) or is_untrained or is_audit
-    is_explained = is_explained or guesses.is_accurate(sample)
+    is_explained = is_explained or doubts.is_accurate(sample)
     if not is_explained and (question := describe_wrong_scale(model, inputs)):
         return LabelCheck(question=question, stops=True)
     is_callers = model.sources.get("mean") == OWN_TRANSFORM and not model.palette
     if is_callers and (question := describe_other_normalisation(model, model.preprocessing)):
         return LabelCheck(question=question, stops=True)
 
-    result = LabelCheck(alternative=better, stops=True, is_cut_short=sample.is_out_of_time)
-    if misfit and needs_labels:
-        return replace(result, question=misfit)
+    result = LabelCheck(alternative=better, stops=True)
     if misfit:
-        question = guesses.ask_for_input(guesses.list_open_keys(model))
-        if keeps_labels:
-            return replace(result, question=f"{misfit} {question}".rstrip())
-        return replace(result, misfit=misfit, question=question)
+        is_question = needs_labels or keeps_labels
+        return replace(result, question=misfit) if is_question else replace(result, misfit=misfit)
     # Rows that explain the wrong class are worthless, so less evidence suffices for them.
     is_certain = better and better.is_flawless and better.is_significant
     explains_labels = settings.get("target") == "label"
-    if better and (
-        better.is_conclusive or better.replaces_guess or (is_certain and explains_labels)
-    ):
+    if better and (better.is_conclusive or (is_certain and explains_labels)):
         return replace(result, question=f"{better.describe()} {better.fix}")
-    if not is_untrained and (question := swapped_colours or guesses.doubt_input(sample, open_keys)):
-        return replace(result, question=question)
-    if not (is_untrained or is_audit or better) and (question := guesses.doubt_weights(sample)):
+    if swapped_colours:
+        return replace(result, question=swapped_colours)
+    if not (is_untrained or is_audit or better) and (question := doubts.doubt_weights(sample)):
         return replace(result, question=question)
     if better and better.is_significant and (better.variant or needs_labels):
         return replace(result, question=f"{better.describe()} {better.fix}", stops=False)
-    return replace(result, confirms_input=not is_untrained and guesses.confirms_input(sample))
+    return result
 
 
 def _find_alternative(settings: Mapping[str, Any], sample: ClassifiedSample) -> Alternative | None:
@@ -209,15 +197,9 @@ def _is_audit(settings: Mapping[str, Any]) -> bool:
 
 def _was_overruled(out: str, model: Model, data: Shards) -> bool:
     """Return whether the user has overruled the check for stored rows of the same set-up."""
-    preprocessing = json.loads(json.dumps(model.preprocessing))
     return any(
-        stored.weights_hash == model.weights_hash
-        and stored.preprocessing == preprocessing
-        and stored.dataset.get("name") == data.name
-        and stored.dataset.get("class_outputs") == data.class_outputs
-        and stored.label_check != "stop"
-        for kind in load_row_kinds()
-        for stored in RunDir(out, kind).read_stored_settings()
+        stored.dataset.get("class_outputs") == data.class_outputs and stored.label_check != "stop"
+        for stored in iter_stored_setups(out, model, data)
     )
 
 
@@ -226,7 +208,7 @@ def _describe_unknown_people(sample: ClassifiedSample) -> str:
     if len(sample):
         is_unknown = len(sample) >= MIN_MISSED_FACES and not sample.mark_correct().any()
     else:
-        is_unknown = not sample.failures and not sample.is_out_of_time
+        is_unknown = not sample.failures
     if not (is_unknown and _are_labels_people(sample.data)):
         return ""
     return (

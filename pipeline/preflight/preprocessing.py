@@ -12,8 +12,7 @@ from torch import Tensor
 
 from ..data import Sample
 from ..inference.players.model_input import read_draft
-from ..models import ImagePreprocessor, Model
-from ..models.own_preprocessing import has_default_crop
+from ..models import ImagePreprocessor
 from ..models.preprocessing import BGR, CHANNELS_KEY, RGB
 
 NORMALISATIONS = {
@@ -31,10 +30,6 @@ CROPS = {
     "the whole image, stretched": {"crop_pct": 1.0, "crop_mode": "squash"},
     "the whole image, padded": {"crop_pct": 1.0, "crop_mode": "border"},
 }
-USUAL_SIDES = (32, 64, 128, 224, 384)
-MAX_OWN_SIDE = 640
-"""Larger files are hardly ever the input of a network as they are."""
-SIMILAR_SIDE_RATIO = 1.25
 SIMILAR_VALUE_DISTANCE = 0.06
 """Inputs this close, such as those for ImageNet and for CLIP, suit a network about equally well."""
 
@@ -56,14 +51,11 @@ class Variant:
     @property
     def is_crop(self) -> bool:
         """Whether the variant changes the geometry, as opposed to the colours."""
-        return self.name in CROPS or "input_size" in self.changes
+        return self.name in CROPS
 
     @property
     def is_similar(self) -> bool:
-        """Whether its size or its normalisation is nearly the configured one."""
-        if size := self.changes.get("input_size"):
-            ratios = np.divide(size, self.configured["input_size"])
-            return max(*ratios, *1 / ratios) < SIMILAR_SIDE_RATIO
+        """Whether its normalisation is nearly the configured one."""
         distances = (np.subtract(self.changes[x], self.configured[x]) for x in ("mean", "std"))
         return all(np.abs(distance).max() < SIMILAR_VALUE_DISTANCE for distance in distances)
 
@@ -83,17 +75,10 @@ class Variant:
         """Whether it spreads the pixel values more widely."""
         return bool(np.mean(self.changes.get("std", np.inf)) < np.mean(self.configured["std"]))
 
-    def replaces_guess(self, model: Model) -> bool:
-        """Return whether nobody has stated the value that it changes."""
-        if "input_size" in self.changes:
-            return model.is_guessed("input_size")
-        return model.is_guessed("crop_pct" if self.is_crop else "mean")
-
     def apply(self, sample: Sample, x_CHW: Tensor) -> Tensor:
         """Preprocess a sample, whose image under the configured preprocessing is `x_CHW`."""
         if self.is_crop:
-            side = max(self.changes.get("input_size", x_CHW.shape))
-            return self._preprocessor(read_draft(sample, len(x_CHW), 2 * side))
+            return self._preprocessor(read_draft(sample, len(x_CHW), 2 * max(x_CHW.shape)))
         old_mean, old_std, mean, std = (
             torch.tensor(config[key])[:, None, None]
             for config in (self.configured, {**self.configured, **self.changes})
@@ -108,13 +93,7 @@ class Variant:
             f'"++model.preprocessing.{key}={value}"'.replace(" ", "")
             for key, value in self.changes.items()
         )
-        fix = f"Add {' '.join(settings)} to the settings."
-        if any(self.configured["mean"]) and not any(self.changes.get("mean", [1])):
-            fix += (
-                " Then masking=zero hides with black. If the network normalises images itself, you "
-                "can keep the mean colour by removing that step from the network instead."
-            )
-        return fix
+        return f"Add {' '.join(settings)} to the settings."
 
     @cached_property
     def _preprocessor(self) -> ImagePreprocessor:
@@ -143,31 +122,3 @@ def list_variants(configured: Mapping[str, Any]) -> list[Variant]:
         name = "RGB" if swapped == list(RGB) else "BGR"
         variants.append(Variant(name, configured, {CHANNELS_KEY: swapped}))
     return variants
-
-
-def list_sizes(model: Model, image_hw: tuple[int, int] | None) -> list[Variant]:
-    """Return the files' own size and the usual sizes, as far as they can replace a guess."""
-    if not model.is_guessed("input_size"):
-        return []
-    configured, variants = model.preprocessing, []
-    n_channels, *configured_hw = configured["input_size"]
-    own = [image_hw] if image_hw and max(image_hw) <= MAX_OWN_SIDE else []
-    for size_hw in dict.fromkeys([*own, *((side, side) for side in USUAL_SIDES)]):
-        changes: dict[str, Any] = {"input_size": [n_channels, *size_hw]}
-        # A network that no library describes loses ImageNet's crop with ImageNet's size.
-        if has_default_crop(model.sources):
-            changes |= CROPS["the whole image, stretched"]
-        elif size_hw in own and model.is_guessed("crop_pct"):
-            changes["crop_pct"] = 1.0
-        if list(size_hw) != configured_hw and _accepts_size(model, changes["input_size"]):
-            variants.append(Variant("{} x {} pixels".format(*size_hw), configured, changes))
-    return variants
-
-
-@torch.no_grad()
-def _accepts_size(model: Model, size: list[int]) -> bool:
-    try:
-        model.logits(torch.zeros(1, *size, device=model.device, dtype=model.dtype))
-    except Exception:  # Networks reject a size with all kinds of errors.
-        return False
-    return True

@@ -1,6 +1,5 @@
 """Draw a few images from all classes of a dataset, without indexing all its shards."""
 
-import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -17,7 +16,6 @@ from ..errors import UsageError
 from ..studies.base.work import Work
 
 MAX_SHARDS = 64
-MAX_INDEXING_S = 3.0
 ENOUGH_CLASSES = 100
 ENOUGH_IMAGES = 256
 """No further shard is indexed once there are this many images, and all or `ENOUGH_CLASSES`."""
@@ -64,18 +62,15 @@ def survey_classes(data: Shards, n_classes: int) -> tuple[dict[int, int], Iterat
     rng = np.random.default_rng(0)
     places: dict[int, list[tuple[ShardIndex, int]]] = defaultdict(list)
     sizes: Counter[int] = Counter()
-    deadline = None
     try:
         for index, positions, labels in data.sample_labels(MAX_SHARDS, rng):
             for label in np.unique(labels).tolist():
                 members = rng.permutation(positions[labels == label])
                 places[label] += [(index, int(member)) for member in members[:MAX_IMAGES_PER_CLASS]]
                 sizes[label] += len(members)
-            deadline = deadline or time.monotonic() + MAX_INDEXING_S
             n_found = len(sizes.keys() - {-1})
             lacks_classes = 0 < n_found < min(n_classes, ENOUGH_CLASSES)
-            is_enough = sizes.total() >= ENOUGH_IMAGES and not lacks_classes
-            if is_enough or (sizes and time.monotonic() > deadline):
+            if sizes.total() >= ENOUGH_IMAGES and not lacks_classes:
                 break
     except UsageError:
         if not sizes:  # Otherwise the run reports the broken shard when it gets there.

@@ -94,6 +94,12 @@ def check_baseline_logits(
     fingerprints = list(baseline.fingerprints.values())
     descriptions = describe_results(run.read_stored_settings(fingerprints), plugins)
     results = [descriptions[fingerprint] for fingerprint in fingerprints]
+    if checkpoint.inner_zero and not all(map(_has_inner_zero, results)):
+        raise UsageError(
+            f"baseline={baseline.name}: The network normalises its images itself. The baseline's "
+            "rows hide pixels with black, whereas masking=zero now uses the network's mean colour, "
+            f"so they cannot be compared. {_advise_renewal(baseline)}"
+        )
     built_in = {x.method.name for x in results if _is_wrong_behind_softmax(x, plugins)}
     functions = {x.method.name for x in results if _had_activated_outputs(x, plugins)}
     cams = {x.method.name for x in results if _has_untested_layer(x, plugins, checkpoint)}
@@ -165,6 +171,11 @@ def _compare_preprocessing(source: FindingsSource, stored: StoredSettings) -> li
     searched = source.run.index_stored_settings()[source.stored.evidence["fingerprint"][0].as_py()]
     first, second = (Describer().describe(side, method="") for side in (searched, stored))
     return find_differences(first, second, FIELDS_BESIDES_PREPROCESSING)
+
+
+def _has_inner_zero(result: ResultDescription) -> bool:
+    mean = result.stored.read_model_facts().get("mean")
+    return mean is not None and any(mean.value)
 
 
 def _is_wrong_behind_softmax(result: ResultDescription, plugins: Sequence[str]) -> bool:

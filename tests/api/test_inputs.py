@@ -294,19 +294,14 @@ def test_a_transform_for_training_and_a_function_of_tensors_are_refused():
         explain_strictly(build_network().forward, image, transform=None)
 
 
-def test_preprocessing_follows_the_size_and_channels_of_a_timm_module():
+def test_preprocessing_follows_the_size_and_channels_of_a_timm_network():
     image = Image.fromarray(PIXELS.repeat(4, 0).repeat(4, 1))
     small_kwargs = {"num_classes": 5, "img_size": 32, "depth": 1}
-    vit = timm.create_model("vit_tiny_patch16_224", **small_kwargs)
-    assert explain(vit, image, method="random_0", grid=2).pixels[0].shape == (32, 32, 3)
     spec = TimmModel(name="vit_tiny_patch16_224", weights="random", kwargs=small_kwargs)
-    assert spec.load().input_hw == (32, 32)
+    assert explain(spec, image, method="random_0", grid=2).pixels[0].shape == (32, 32, 3)
     grey_kwargs = {"num_classes": 5, "in_chans": 1}
-    result = explain(
-        timm.create_model("test_resnet", **grey_kwargs), image, method="random_0", grid=2
-    )
-    assert np.ptp(result.pixels[0], axis=2).max() == 0
     model = TimmModel(name="test_resnet", weights="random", kwargs=grey_kwargs).load()
+    assert np.ptp(explain(model, image, method="random_0", grid=2).pixels[0], axis=2).max() == 0
     assert model.preprocessing["mean"] == (0.5,) and model.transform(image).shape == (1, 160, 160)
     four_channel_model = TimmModel(
         name="test_resnet", weights="random", kwargs=grey_kwargs | {"in_chans": 4}

@@ -98,7 +98,8 @@ def test_every_format_gives_the_same_boxes_to_every_form_of_dataset(tmp_path, ki
 def test_energy_counts_the_boxes_of_the_explained_class(tmp_path, kind):
     images = write_images(tmp_path / "images")
     sample = read_samples(open_images(images, boxes=WRITERS[kind](tmp_path, BOXES, SIZE)))["a/1"]
-    assert [measure_energy(sample, target) for target in range(3)] == pytest.approx([0.1, 0.4, 0.5])
+    energies = [measure_energy(sample, target) for target in range(3)]
+    assert energies == pytest.approx([0.1, 0.4, float("nan")], nan_ok=True)
     assert measure_energy(sample, classes="all") == pytest.approx(0.5)
     assert measure_energy(sample, form="xywh", target=1) == pytest.approx(0.4)
     with pytest.raises(ValueError, match="No box has the explained class 2"):

@@ -21,7 +21,7 @@ from pixel_quorum.data.summary import summarize_dataset
 from pixel_quorum.data.unpacked import Images
 from pixel_quorum.errors import UsageError
 from tests.support import pets
-from tests.support.commands import run_job_inline
+from tests.support.commands import STATEMENTS, run_job_inline
 
 SAMPLES = Path(pydicom.__file__).parent / "data/test_files"
 RAMP = np.array([[900, 1000, 1020, 1100, 1500]], np.uint16)
@@ -177,7 +177,10 @@ def test_an_audit_finds_the_failing_scanner_and_stores_no_personal_data(
             content[: -99 if number == 120 else None],
         )
     quick = ("evidence.enabled=false", "findings.concepts=0", "findings.groups=1")
-    assert run_job_inline("audit", "dataset=scans/", *pets.SETTINGS, *quick, "out=run") == 0
+    assert (
+        run_job_inline("audit", "dataset=scans/", *pets.SETTINGS, *STATEMENTS, *quick, "out=run")
+        == 0
+    )
     verdict = json.loads(Path("run/report/verdict.json").read_text())
     assert (verdict["accuracy_count"], verdict["accuracy_n"]) == (90, 120)
     assert verdict["failure_groups"][0]["attribute"] == "manufacturer"

@@ -18,7 +18,7 @@ from pixel_quorum.data.mask_files import MaskFolder
 from pixel_quorum.data.shards import Shards
 from pixel_quorum.errors import UsageError
 from tests.support import pets
-from tests.support.commands import run_job_inline
+from tests.support.commands import STATEMENTS, run_job_inline
 from tests.support.files import encode, write_tar
 
 NUMBERED = "a.tar/0.png b.tar/0.png"
@@ -176,6 +176,7 @@ def test_a_run_divides_no_image_by_the_label_map_of_another_shard():
     command = (
         *("run", "report=false", "dataset=*.tar", "model.weights=pets.pth", "out=run"),
         *(setting for setting in pets.SETTINGS if not setting.startswith("players")),
+        *STATEMENTS,
         *("methods=[random_0]", "players=label_maps", "players.member=null"),
     )
     with pytest.raises(UsageError, match=r"fits both '0' of a\.tar and '0' of b\.tar"):

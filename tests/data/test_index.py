@@ -328,7 +328,7 @@ def test_invalid_locations_give_one_line_errors(tar, closed_address, options, me
 
 
 def test_malformed_class_names_are_refused(tmp_path):
-    for text in ("[1,", '{"a": 1}', "[1]"):
+    for text in ("[1,", '{"a": 2}', '{"a": 1.5}', "[1]"):
         (tmp_path / "names.json").write_text(text)
         with pytest.raises(UsageError, match="class_names"):
             Shards(name="x", shards="x", class_names=f"{tmp_path}/names.json").names()

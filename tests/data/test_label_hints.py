@@ -58,7 +58,7 @@ def test_the_validation_list_of_tiny_imagenet_is_offered_and_read(tmp_path):
     data = Images(name="x", path=str(file))
     assert read_classes(data) == ["n02124075", "n01443537"]
     record = json.loads(data.read(next(data.index()), ["json"]).members["json"])
-    assert record["boxes"] == [[0, 32, 44, 62]]
+    assert record["boxes"] == [[0, 32, 45, 63]]
 
 
 def test_numbers_after_a_class_name_are_not_part_of_the_name(tmp_path):

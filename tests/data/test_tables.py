@@ -325,7 +325,7 @@ def test_class_name_files_are_parsed_unless_indices_could_shift():
         ("\ncat\n", "x:1: The line is empty"),
         ("class_name\ncat\ndog\n", "x:1: 'class_name' looks like a column header"),
         ("0,cat\n2,dog\n", "numbered, but not consecutively from 0 or 1"),
-        ('{"0": "cat"}', "not a list"),
+        ('{"0": "cat", "2": "dog"}', "without a gap"),
     ):
         with pytest.raises(UsageError, match=message):
             parse_class_names(text, "x", is_json=text.startswith("{"))

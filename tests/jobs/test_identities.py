@@ -76,7 +76,8 @@ def test_models_of_the_official_training_split_are_refused(celeba):
     classifier[2].bias.data[PEOPLE[0] - 1] = 20
     torch.save(classifier.state_dict(), "faces.pth")
     own = ("model=module", f"model.name={__name__}.build_classifier", "model.weights=faces.pth")
-    for model in (RECOGNISER, (*own, SIZE)):
+    own += ("model.preprocessing={mean:[0.485,0.456,0.406],std:[0.229,0.224,0.225],crop_pct:1.0}",)
+    for model in (RECOGNISER, (*own, SIZE, "model.output=softmax")):
         with pytest.raises(UsageError, match=r"knows none of the people.*source\.held_out"):
             run_job_inline(*EVALUATE, *model)
 

@@ -163,6 +163,7 @@ def test_regression_check_notices_a_checkpoint_whose_explanations_ignore_the_cla
 @pytest.mark.thorough
 def test_python_runs_the_list_with_superpixels_of_the_mosaic():
     settings = [*pets.SETTINGS[2:3], "players=slico", "players.region_size=8"]
+    settings += ["model.output=softmax"]
     arguments = {"methods": ["moxi_robust"], "metrics": ["recommended"], "settings": settings}
     result = compare_methods(pets.network().eval(), "photos", out="api", workers=0, **arguments)
     (record,) = result.table.to_pylist()

@@ -11,7 +11,7 @@ import pytest
 from pixel_quorum import load_comparison
 from pixel_quorum.errors import UsageError
 from tests.support import pets
-from tests.support.commands import run_job_inline
+from tests.support.commands import STATEMENTS, run_job_inline
 
 pytestmark = [pytest.mark.usefixtures("one_thread"), pytest.mark.thorough]
 CATS, DOGS = ([f"{name}{number}" for number in range(12)] for name in ("cat", "dog"))
@@ -42,7 +42,10 @@ def write_tar(path, keys, redrawn=None, *, labelled=True):
 def run(*settings, data="tars", out="run"):
     """Return the rows of a directory after a command, by their key, method and objective."""
     common = ("dataset.name=pets", "methods=[saliency]", "label_check=skip", "cluster.actors=0")
-    assert run_job_inline("run", data, *pets.SETTINGS, *common, *settings, f"out={out}") == 0
+    assert (
+        run_job_inline("run", data, *pets.SETTINGS, *STATEMENTS, *common, *settings, f"out={out}")
+        == 0
+    )
     rows = pq.read_table(f"{out}/results").to_pylist()
     return {(row["key"], row["method"], row["objective"]): row for row in rows}
 

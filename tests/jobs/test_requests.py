@@ -27,13 +27,19 @@ from pixel_quorum.runtime.run.stopping import StopSignal
 from pixel_quorum.runtime.run.workers.worker_cache import WorkerCache
 from pixel_quorum.runtime.verification import verify_run
 from tests.support import pets
-from tests.support.commands import run_job_inline
+from tests.support.commands import STATEMENTS, run_job_inline
 from tests.support.files import encode
 from tests.support.worklists import build_fake_work, scan_worklist
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 N_IMAGES = 60
-SETTINGS = (*pets.SETTINGS, "model.weights=pets.pth", "methods=[saliency,random_0]", "out=run")
+SETTINGS = (
+    *pets.SETTINGS,
+    *STATEMENTS,
+    "model.weights=pets.pth",
+    "methods=[saliency,random_0]",
+    "out=run",
+)
 
 
 @pytest.fixture(autouse=True)

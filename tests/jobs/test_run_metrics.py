@@ -20,7 +20,7 @@ from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.masking.donors import Donors
 from pixel_quorum.jobs import check, plan, run, verify
 from tests.support import pets
-from tests.support.commands import run_job_inline
+from tests.support.commands import STATEMENTS, run_job_inline
 from tests.support.wandb_files import read_wandb_runs
 
 pytestmark = pytest.mark.thorough
@@ -28,6 +28,7 @@ N_IMAGES = 4
 SETTINGS = (
     "pets",
     *pets.SETTINGS,
+    *STATEMENTS,
     "model.weights=pets.pth",
     "model.preprocessing.input_size=[3,64,64]",  # The rows then hold only a copy of each heatmap.
     "methods=[moxi_fast,saliency,random_0]",

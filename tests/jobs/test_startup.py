@@ -107,7 +107,8 @@ sys.path.insert(0, os.getcwd())
 os.chdir({str(tmp_path)!r})
 pets.save_pets(pathlib.Path("pets"), [dict(name="cat")], with_boxes=False)
 torch.save(pets.network().state_dict(), "pets.pth")
-commands.run_job_inline("run", "pets", *pets.SETTINGS, "model.weights=pets.pth", "players.grid=3")
+model = (*pets.SETTINGS, *commands.STATEMENTS, "model.weights=pets.pth")
+commands.run_job_inline("run", "pets", *model, "players.grid=3")
 print(*sys.modules)
 """
     result = subprocess.run(

@@ -117,6 +117,7 @@ def test_an_assumed_fact_stands_out_and_names_its_setting_also_in_a_repetition()
     torch.save(timm.create_model("test_resnet", num_classes=2).state_dict(), "tuned.pth")
     words = [*DATA, "model=timm", "model.name=test_resnet", "model.weights=tuned.pth"]
     words += ["model.preprocessing.mean=[0.1,0.2,0.3]", "methods=[random_0]", "players.grid=2"]
+    words += ["label_check=skip"]
     first, second = (capture("run", "report=false", *words, "out=assumed") for _ in range(2))
     assert "mean (0.1, 0.2, 0.3) [given]" in first
     assert re.search(r"centre crop of \d+ x \d+ \[ASSUMED: [^\]]*crop_pct", first)

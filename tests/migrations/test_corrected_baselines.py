@@ -152,7 +152,7 @@ def test_an_accepted_checkpoint_is_refused_once_its_inherited_findings_are_renew
 
 @pytest.mark.thorough
 def test_a_preprocessing_that_the_user_has_changed_is_not_refused():
-    repeat("crop", "+model.preprocessing.crop_pct=0.9")
+    repeat("crop", "+model.preprocessing={crop_pct:0.9,interpolation:bilinear}")
     metadata = RunDir("crop", CURVES).read_all_metadata()
     (chosen,) = {x["fingerprints"]["saliency"] for x in metadata if "model_facts" in x}
     promote("chosen", "crop", f"+where.fingerprint='{chosen}'")

@@ -8,6 +8,7 @@ reports, the mean curves, the comparisons, the locks and the progress were left 
 """
 
 import json
+import math
 import re
 import shutil
 from pathlib import Path
@@ -20,7 +21,12 @@ from pixel_quorum.curves.explainer import Explainer
 from pixel_quorum.errors import UsageError
 from tests.support import pets
 from tests.support.commands import run_job_inline
-from tests.support.releases import assert_has_numbers, read_row_files, unpack_release
+from tests.support.releases import (
+    assert_has_numbers,
+    is_scored_in_another_box,
+    read_row_files,
+    unpack_release,
+)
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 DATA = ("pets", "dataset.boxes=pets/boxes.csv", "label_check=skip")
@@ -65,7 +71,7 @@ def read_values(out):
     return {
         (row["key"], row["fingerprint"], row["order_fingerprint"], row["objective"]): row["value"]
         for row in pq.read_table(f"{out}/results").to_pylist()
-        if not is_rescored(row["method"], row["measure"])
+        if not is_rescored(row["method"], row["measure"]) and not is_scored_in_another_box(row)
     }
 
 
@@ -96,6 +102,8 @@ def test_only_the_maps_of_orders_are_scored_again_and_no_method_runs(monkeypatch
     monkeypatch.delattr(Explainer, "_run_method")
     assert run_job_inline("run", *COMMANDS["table"], "out=table") == 0
     assert read_values("table") == values
+    unscored = list(filter(is_scored_in_another_box, pq.read_table("table/results").to_pylist()))
+    assert unscored and all(math.isnan(row["value"]) for row in unscored)
     new_fingerprints, new_seconds = read_rows()
     assert len(new_fingerprints - fingerprints) == 5 and new_seconds == seconds
     capsys.readouterr()

@@ -324,7 +324,7 @@ def test_missing_prompt_or_text_encoder_is_reported(hub_models, folder):
     ):
         explain(transformers.AutoModel.from_pretrained(folder / "clip"), image, grid=2)
     with pytest.raises(UsageError, match="No text encoder is known for test_vit"):
-        explain(timm.create_model("test_vit"), image, grid=2, prompt="a cat")
+        explain(timm.create_model("test_vit"), torch.randn(3, 160, 160), grid=2, prompt="a cat")
 
 
 def test_named_class_and_template_lists_are_resolved():

@@ -25,6 +25,7 @@ from tests.support import small_transformers
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 
+TRANSFORM = timm.data.create_transform(160)
 QUICK = {"method": "random_0", "grid": 2}
 IMAGE = Image.effect_noise((40, 40), 30).convert("RGB")
 
@@ -167,11 +168,11 @@ def test_label_names_of_timm_name_the_classes(names, tmp_path):
     config = {"architecture": "test_resnet", "num_classes": 3, "label_names": names}
     (tmp_path / "config.json").write_text(json.dumps(config | {"pretrained_cfg": {}}))
     module: Any = timm.create_model(f"local-dir:{tmp_path}", pretrained=True)
-    for model in (tmp_path, module):
-        result = explain(model, IMAGE, target="cat", **QUICK)
+    for model, transform in ((tmp_path, None), (module, TRANSFORM)):
+        result = explain(model, IMAGE, target="cat", transform=transform, **QUICK)
         assert result.target == [1] and list(result.class_names) == ["fox", "cat", "dog"]
     module.fc = nn.Linear(module.num_features, 2)
-    assert not explain(module, IMAGE, **QUICK).class_names
+    assert not explain(module, IMAGE, transform=TRANSFORM, **QUICK).class_names
 
 
 @pytest.mark.thorough
@@ -184,7 +185,7 @@ def test_a_thousand_outputs_do_not_make_a_checkpoint_an_imagenet_classifier(save
     tuned = TimmModel(name="test_resnet", weights=save(network, "test_resnet.r160_in1k-tuned.pth"))
     assert match_classes(data, tuned.load()).model_indices is None
     for model in (tuned, network):
-        assert not explain(model, IMAGE, **QUICK).class_names
+        assert not explain(model, IMAGE, transform=TRANSFORM, **QUICK).class_names
 
     release = TimmModel(name="test_resnet", weights=save(network, "test_resnet.r160_in1k.pth"))
     assert match_classes(data, release.load()).model_indices == {0: (310,), 1: (309,)}
@@ -196,4 +197,4 @@ def test_a_module_has_imagenet_names_as_long_as_it_has_the_released_head():
     module: Any = timm.create_model("resnet18", pretrained=True)
     assert explain(module, IMAGE, target="tiger cat", **QUICK).target == [282]
     module.fc.weight.data[0] += 0.01
-    assert not explain(module, IMAGE, **QUICK).class_names
+    assert not explain(module, IMAGE, transform=TRANSFORM, **QUICK).class_names

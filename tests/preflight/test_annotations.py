@@ -194,6 +194,10 @@ def test_masks_that_miss_their_objects_are_refused(change, cause):
     command = ("check", str(write_tar(Path("toy.tar"), members)), *NETWORK, "images=1")
     command += ("model.preprocessing={input_size:[3,48,48],crop_pct:1.0}", "players.grid=2")
     command += ("model.preprocessing.mean=[0,0,0]", "model.preprocessing.std=[1,1,1]")
+    command += (
+        "model.preprocessing={crop_mode:center,interpolation:bilinear}",
+        "model.output=softmax",
+    )
     command += ("methods=[random_0]", "metrics=[mask_iou]", "masks.member=seg.png")
     if not cause:
         assert run_job_inline(*command) == 0

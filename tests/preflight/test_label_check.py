@@ -20,9 +20,9 @@ from pixel_quorum.data.unpacked import Images
 from pixel_quorum.errors import UsageError
 from pixel_quorum.models import Model
 from pixel_quorum.models.preprocessing import build_resize_config
-from pixel_quorum.preflight import label_check, sampling
+from pixel_quorum.preflight import classified_sample, label_check, sampling
 from pixel_quorum.studies.base.work import match_classes
-from tests.preflight.trained_models import SETTINGS, check_as_guess, count_outcomes, read_fix
+from tests.preflight.trained_models import SETTINGS, check_as_release, count_outcomes, read_fix
 from tests.support import pets
 from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
@@ -43,8 +43,6 @@ AUDIT_COMMAND = ("audit", *COMMAND, "players.grid=2", "findings.enabled=false")
 @pytest.fixture(autouse=True)
 def inline_run_environment(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(label_check, "TIME_LIMIT_S", np.inf)
-    monkeypatch.setattr(sampling, "MAX_INDEXING_S", np.inf)
 
 
 def build_network(colours=COLOURS[:4], n_outputs=None) -> nn.Module:
@@ -93,8 +91,7 @@ def measure_stored_accuracy(kind=CURVES) -> float:
 def test_faults_of_trained_models_are_named_and_few_correct_setups_are_questioned(tmp_path):
     counts = count_outcomes(range(1000, 1100), tmp_path)
     assert counts["correct", "stopped"] <= 1 and counts["correct", "below 60%"] >= 15
-    assert counts["correct", "stopped if guessed"] <= 3
-    assert counts["mean", "stopped if guessed"] >= counts["mean", "stopped"] >= 36
+    assert counts["mean", "stopped"] >= 36
     for setting in ("class_outputs", "mean"):
         assert counts[setting, "named"] >= 0.95 * counts[setting, "all"] > 30
 
@@ -254,10 +251,10 @@ def test_exchanged_colours_are_found_although_they_cost_no_accuracy():
         for i in range(10):
             draw(colour, i).save(f"photos/{name}/{i}.png")
     data = Images(name="photos", path="photos")
-    result = check_as_guess(build_model(trained), data)
+    result = check_as_release(build_model(trained), data)
     assert result.stops and "rgb_channels=[2,1,0]" in result.question
     assert result.facts["accuracy"].startswith("1.000")
-    assert not check_as_guess(build_model(trained[:, ::-1].copy()), data).question
+    assert not check_as_release(build_model(trained[:, ::-1].copy()), data).question
 
 
 def test_own_weights_at_chance_are_refused_although_the_classes_are_known():
@@ -268,12 +265,16 @@ def test_own_weights_at_chance_are_refused_although_the_classes_are_known():
     assert "strict=False" in result.question
 
 
-def test_a_guess_is_not_confirmed_once_the_time_limit_is_reached(monkeypatch):
-    model, data = build_model(COLOURS[:4]), save_photos()
-    assert check_as_guess(model, data).confirms_input
-    monkeypatch.setattr(label_check, "TIME_LIMIT_S", -1)
-    result = check_as_guess(model, data)
-    assert result.is_cut_short and not result.confirms_input
+def test_the_search_for_a_better_setup_ends_after_its_budget_of_passes(monkeypatch):
+    model, passes = build_model(COLOURS[:12, ::-1]), []
+    data = save_photos(list("abcdefghijkl"), count=10)
+    model.head.register_forward_hook(lambda _, __, logits: passes.append(len(logits)))
+    check(model, data)
+    n_unlimited = sum(passes)
+    passes.clear()
+    monkeypatch.setattr(classified_sample, "MAX_PASSES", 40)
+    check(model, data)
+    assert sum(passes) <= 40 + 32 < n_unlimited
 
 
 def test_the_natural_order_of_many_classes_is_found_from_one_image_each():
@@ -338,7 +339,7 @@ def test_a_better_preprocessing_stops_a_model_that_stays_weak():
     assert result.alternative.is_correct_N.mean() < 0.7
 
 
-def test_a_gain_within_the_classes_overrules_only_a_guess():
+def test_a_gain_of_other_colours_within_the_classes_does_not_overrule_a_given_value():
     """Half of each class lies beyond the boundary unless the image is read as BGR."""
     for name, sign in (("a", 1), ("b", -1)):
         Path("photos", name).mkdir(parents=True)
@@ -346,13 +347,14 @@ def test_a_gain_within_the_classes_overrules_only_a_guess():
             draw(128 + sign * np.array([(-1) ** i * 40, 0, 40]), i).save(f"photos/{name}/{i}.png")
     model = build_model(np.array([[168, 128, 128], [88, 128, 128]]))
     data = Images(name="photos", path="photos")
-    assert check_as_guess(model, data).stops and not check(model, data).stops
+    result = check(model, data)
+    assert "(BGR)" in result.question and not result.stops
 
 
 def test_a_preprocessing_that_only_reaches_chance_does_not_stop():
     """Another normalisation makes both images look alike to a model that is always wrong."""
     model = replace(build_model(COLOURS[[1, 0]]), class_names=NAMES[:2])
-    alternative = check_as_guess(model, save_photos(NAMES[:2], count=30)).alternative
+    alternative = check(model, save_photos(NAMES[:2], count=30)).alternative
     assert alternative is None or alternative.variant is None
 
 

@@ -38,6 +38,7 @@ TRANSFORM = transforms.Compose(
 SETTINGS = (
     *("model=module", f"model.name={__name__}.build_network", "plugins=[tests]"),
     "model.preprocessing={input_size:[3,16,16],mean:[0.5,0.5,0.5],std:[0.5,0.5,0.5],crop_pct:1.0}",
+    "model.output=softmax",
     *("players.grid=2", "methods=[random_0]"),
 )
 RENUMBERED = ("run", "report=false", "renumbered", *SETTINGS, "model.weights=named.pth")
@@ -75,7 +76,6 @@ def project(tmp_path_factory):
 @pytest.fixture
 def out(project, tmp_path, monkeypatch):
     monkeypatch.chdir(project)
-    monkeypatch.setattr(label_check, "TIME_LIMIT_S", np.inf)
     return str(tmp_path / "run")
 
 
@@ -130,7 +130,13 @@ def test_a_python_object_gives_the_labels_of_a_plain_loop(out):
             metrics=["regions"],
             out=out,
             workers=0,
-            settings=["players.grid=2", "tracking=disabled", "target=label", *settings],
+            settings=[
+                "players.grid=2",
+                "tracking=disabled",
+                "target=label",
+                "model.output=softmax",
+                *settings,
+            ],
         )
 
     with pytest.raises(UsageError, match="ImageNet's classes") as stop:

@@ -36,8 +36,14 @@ def start(tmp_path):
     (photos := tmp_path / "photos").mkdir()
     for index in range(2):
         Image.radial_gradient("L").crop((0, 0, 100, 100 + index)).save(photos / f"{index}.png")
-    preprocessing = "model.preprocessing={input_size:[3,32,32],mean:[.5,.5,.5],std:[.5,.5,.5]}"
-    model = ["model=module", f"model.name={__name__}.Ensemble", preprocessing]
+    geometry = "input_size:[3,32,32],crop_pct:1.0,crop_mode:squash,interpolation:bilinear"
+    preprocessing = f"model.preprocessing={{{geometry},mean:[.5,.5,.5],std:[.5,.5,.5]}}"
+    model = [
+        "model=module",
+        f"model.name={__name__}.Ensemble",
+        preprocessing,
+        "model.output=softmax",
+    ]
     rest = ["players.grid=2", "plugins=[tests]", f"out={tmp_path / 'run'}"]
     return lambda job, *words: run_job_inline(job, str(photos), *model, *rest, *words)
 

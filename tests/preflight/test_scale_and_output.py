@@ -53,7 +53,7 @@ def test_an_unusual_scale_passes_if_it_is_that_of_the_training(trained):
 def test_a_mean_and_std_for_bytes_stop_a_run_without_labels(job):
     torch.save(plain.build_cnn().state_dict(), "weights.pth")
     model = ["model=module", "model.name=tests.support.plain_curves.build_cnn"]
-    model += ["model.weights=weights.pth", "plugins=[tests]"]
+    model += ["model.weights=weights.pth", "plugins=[tests]", "model.output=softmax"]
     model += ["model.preprocessing={input_size:[3,32,32],mean:[124,116,104],std:[58,57,57]}"]
     with pytest.raises(UsageError, match="only once"):
         run_job_inline(job, "photos", *model, "cluster.actors=0", "methods=[random_0]", "out=run")
@@ -64,9 +64,10 @@ def test_several_labels_need_a_stated_output():
     lines = [f"{x},{i % 2 * 2} 3" for i, x in enumerate(sorted(Path("photos").rglob("*.png")))]
     Path("list.csv").write_text("\n".join(["path,label", *lines]))
     command = ["list.csv", *COMMAND[1:], "methods=[random_0]", "metrics=[regions]", "images=1"]
+    command += ["model.preprocessing=release"]
     torch.save(timm.create_model("test_resnet", num_classes=4).state_dict(), "weights.pth")
     command[command.index("model.weights=random")] = "model.weights=weights.pth"
-    with pytest.raises(UsageError, match=r"model\.output: Some images have several labels"):
+    with pytest.raises(UsageError, match="state what its outputs mean"):
         run_job_inline("check", *command)
     for output in ("softmax", "sigmoid"):
         run_job_inline("check", *command, f"model.output={output}")

@@ -66,10 +66,13 @@ def gradient(model, images, targets):
         return explainer(images, lambda logits: (0 * logits).scatter(1, targets[:, None], 1))[1]
 """
 RELEASED = f"model={ARCHITECTURE}"
-TUNED = (RELEASED, "model.weights=tuned.pth")
-RECORDED = (RELEASED, "model.weights=recorded.pth")
+AS_RELEASE = (RELEASED, "model.preprocessing=release")
+TUNED = (*AS_RELEASE, "model.weights=tuned.pth")
+RECORDED = (*AS_RELEASE, "model.weights=recorded.pth")
+SOFTMAX = "model.output=softmax"
+GEOMETRY = "input_size:[3,224,224],crop_pct:0.875,crop_mode:center,interpolation:bicubic"
 OWN = ("model=module", "model.name=panel_code.network", "model.weights=tuned.pth")
-STATED = "model.preprocessing={input_size:[3,224,224],mean:[.485,.456,.406],std:[.229,.224,.225]}"
+STATED = f"model.preprocessing={{{GEOMETRY},mean:[.485,.456,.406],std:[.229,.224,.225]}}"
 LABEL = "target=label"
 SETUPS = {
     **{
@@ -92,24 +95,24 @@ SETUPS = {
     "tuned, list of names with a further column": ("named.csv", *TUNED, LABEL),
     "tuned, list of numbers": ("named.txt", *TUNED, LABEL),
     "tuned, tars": ("data/named/*.tar", *TUNED, LABEL),
-    "tuned, no labels": ("loose", *TUNED),
-    "tuned, folders of days": ("days", *TUNED),
-    "tuned, folders of cameras": ("cameras", *TUNED),
+    "tuned, no labels": ("loose", *TUNED, SOFTMAX),
+    "tuned, folders of days": ("days", *TUNED, SOFTMAX),
+    "tuned, folders of cameras": ("cameras", *TUNED, SOFTMAX),
     "tuned, Captum": ("named", *TUNED, "methods=[panel_code.py:layer_cam]", LABEL),
     "tuned, zennit": ("named.txt", *TUNED, "methods=[panel_code.py:gradient]"),
-    "recorded classes, a single class folder": ("single", *RECORDED, LABEL),
+    "recorded classes, a single class folder": ("single", *RECORDED, SOFTMAX, LABEL),
     "recorded classes, a class called none": (
         "none.csv",
-        RELEASED,
+        *AS_RELEASE,
         "model.weights=none.pth",
         LABEL,
     ),
-    "recorded classes, numbers": ("numbers", RELEASED, "model.weights=numbers.pth", LABEL),
+    "recorded classes, numbers": ("numbers", *AS_RELEASE, "model.weights=numbers.pth", LABEL),
     "own network, folder": ("named", *OWN, STATED, LABEL),
-    "own network, no labels": ("loose", *OWN, STATED),
+    "own network, no labels": ("loose", *OWN, STATED, SOFTMAX),
     "own network, normalisation in its checkpoint": (
         *("loose", *OWN[:2], "model.weights=wrapped.pth"),
-        "model.preprocessing.input_size=[3,224,224]",
+        *(f"model.preprocessing={{{GEOMETRY}}}", SOFTMAX),
     ),
 }
 
@@ -204,21 +207,16 @@ def test_a_sound_setup_runs_without_a_warning(name, tmp_path, capsys):
 
 
 @pytest.mark.usefixtures("project")
-@pytest.mark.parametrize(("data", "state"), [("named", "confirmed"), ("loose", "assumed")])
-def test_the_preprocessing_of_a_release_is_confirmed_or_stated_below_the_table(
-    data, state, tmp_path, capsys
-):
-    run(tmp_path, data, *TUNED, "report=true", "dataset.limit=1")
-    output = capsys.readouterr().out
+def test_the_chosen_preprocessing_of_a_release_counts_as_given(tmp_path, capsys):
+    run(tmp_path, "named", *TUNED, "report=true", "dataset.limit=1")
     facts = {x["fact"]: x for x in pixel_quorum.load_comparison(tmp_path).facts.to_pylist()}
-    assert facts["resize"]["source"] == facts["mean"]["source"] == state
-    assert ("ASSUMED" in output.rpartition("Random")[2]) == (state == "assumed")
-    assert "warning" not in output
+    assert facts["resize"]["source"] == facts["mean"]["source"] == "given"
+    assert not re.search("warning|ASSUMED", capsys.readouterr().out)
 
 
 @pytest.mark.usefixtures("project")
 def test_later_commands_accept_a_run_whose_labels_are_not_used(tmp_path, capsys):
-    command, out = ("days", *TUNED, "dataset.limit=3"), tmp_path / "run"
+    command, out = ("days", *TUNED, SOFTMAX, "dataset.limit=3"), tmp_path / "run"
     rows = run(out, *command)
     assert run(out, *command) == rows and "nothing to compute" in capsys.readouterr().out
     assert run_job_inline("verify", f"out={out}") == 0
@@ -230,16 +228,20 @@ def test_later_commands_accept_a_run_whose_labels_are_not_used(tmp_path, capsys)
 
 @pytest.mark.usefixtures("project")
 def test_each_cell_of_a_sweep_resolves_its_own_facts(tmp_path):
-    rows = run(tmp_path, "-m", "named", RELEASED, "model.weights=tuned.pth,reversed.pth")
+    rows = run(tmp_path, "-m", "named", *AS_RELEASE, "model.weights=tuned.pth,reversed.pth")
     assert len({(row["model"], row["label"] is None) for row in rows}) == 2
     assert {row["label"] for row in rows if row["label"] != row["prediction"]} == {None}
 
 
 @pytest.mark.usefixtures("project")
-@pytest.mark.parametrize("data", ["loose", "few"])
-def test_an_own_network_is_not_given_the_preprocessing_of_imagenet(data, tmp_path):
-    with pytest.raises(UsageError, match=r"set model\.preprocessing\.input_size, .*mean and .*std"):
-        run(tmp_path, data, *OWN)
+@pytest.mark.parametrize("data", ["loose", "named"])
+@pytest.mark.parametrize("model", [OWN, (RELEASED, "model.weights=tuned.pth")])
+def test_own_weights_get_no_preprocessing_however_accurate_it_is(data, model, tmp_path):
+    with pytest.raises(UsageError, match=r"model\.preprocessing=.input_size.*mean.*std") as stop:
+        run(tmp_path, data, *model)
+    assert ("preprocessing=release" in str(stop.value)) == (model != OWN)
+    assert ("model.output" in str(stop.value)) == (data == "loose")
+    assert run(tmp_path, data, *model, *read_fix(str(stop.value)))
 
 
 @pytest.mark.usefixtures("project")
@@ -283,30 +285,3 @@ def test_a_normalisation_in_the_checkpoint_is_applied(tmp_path):
     (stored,) = RunDir(str(tmp_path), CURVES).read_stored_settings()
     assert stored.preprocessing["mean"] == [0.48, 0.45, 0.4]
     assert stored.preprocessing["std"] == [0.23] * 3
-
-
-def test_the_size_of_the_training_is_found(tmp_path, monkeypatch):
-    """The network tells fine horizontal stripes from vertical ones, which enlarging smooths."""
-    monkeypatch.chdir(tmp_path)
-    stripes_HW = np.tile(np.uint8([0, 255]), (32, 16))
-    for name, pixels_HW in {"columns": stripes_HW, "rows": stripes_HW.T}.items():
-        Path("stripes", name).mkdir(parents=True)
-        for number in range(4):
-            Image.fromarray(pixels_HW // (number + 4) * 4).save(f"stripes/{name}/{number}.png")
-    command = ("stripes", "model=module", f"model.name={__name__}.build_stripe_detector")
-    command += ("plugins=[tests]", "model.preprocessing={mean:[0,0,0],std:[1,1,1]}")
-    with pytest.raises(UsageError, match="32 x 32 pixels") as stop:
-        run(tmp_path / "run", *command)
-    rows = run(tmp_path / "run", *command, *read_fix(str(stop.value)), "dataset.limit=8")
-    assert all(row["label"] == row["prediction"] for row in rows)
-
-
-def build_stripe_detector() -> nn.Module:
-    edges = nn.Conv2d(3, 2, 2)
-    edges.weight.data = torch.tensor([[[1.0, -1], [1, -1]], [[1, 1], [-1, -1]]])[:, None].repeat(
-        1, 3, 1, 1
-    )
-    edges.bias.data.fill_(-2.5)
-    head = nn.Linear(2, 2)
-    head.weight.data, head.bias.data = 10 * torch.eye(2), torch.tensor([0.1, 0])
-    return nn.Sequential(edges, nn.ReLU(), nn.AdaptiveAvgPool2d(1), nn.Flatten(), head)

@@ -20,7 +20,7 @@ from torch import nn
 from pixel_quorum.data.shards import Shards
 from pixel_quorum.models import Model
 from pixel_quorum.models.preprocessing import build_resize_config
-from pixel_quorum.models.sources import assign_sources, describe_release
+from pixel_quorum.models.sources import CHOSEN_RELEASE, assign_sources
 from pixel_quorum.preflight.label_check import check_labels
 from pixel_quorum.preflight.preprocessing import NORMALISATIONS
 from tests.support.files import encode, write_tar
@@ -114,10 +114,9 @@ def check(model: Model, data: Shards):
     return check_labels(SETTINGS, model, data, needs_labels=True)
 
 
-def check_as_guess(model: Model, data: Shards):
-    """Run the check for a model whose preprocessing is only that of its architecture's release."""
-    release = describe_release("x", has_its_weights=False)
-    return check(replace(model, sources=assign_sources(release)), data)
+def check_as_release(model: Model, data: Shards):
+    """Run the check for a model with `model.preprocessing=release`."""
+    return check(replace(model, sources=assign_sources(CHOSEN_RELEASE)), data)
 
 
 def count_outcomes(seeds: range, folder: Path) -> Counter:
@@ -131,7 +130,6 @@ def count_outcomes(seeds: range, folder: Path) -> Counter:
         counts["correct", "below 60%"] += accuracy < 0.6
         counts["correct", "named"] += result.alternative is not None
         counts["correct", "stopped"] += result.stops
-        counts["correct", "stopped if guessed"] += check_as_guess(task.model, task.data).stops
         faults = {"class_outputs": task.permute_classes(), "mean": task.change_normalisation()}
         for setting, model in faults.items():
             if accuracy - task.measure_accuracy(model) > 0.2:
@@ -140,8 +138,6 @@ def count_outcomes(seeds: range, folder: Path) -> Counter:
                 counts[setting, "all"] += 1
                 counts[setting, "named"] += f".{setting}=" in fix
                 counts[setting, "stopped"] += result.stops
-                if setting == "mean":
-                    counts[setting, "stopped if guessed"] += check_as_guess(model, task.data).stops
                 counts[setting, "restored"] += task.measure_accuracy(model, fix) > accuracy - 0.03
     return counts
 

@@ -45,6 +45,7 @@ def workspace(tmp_path_factory):
             *("model=timm", "model.name=test_efficientnet", "+model.kwargs.num_classes=10"),
             *(f"model.weights={directory}/v1.safetensors", "model.label=v1"),
             *("+model.preprocessing.input_size=[3,64,64]", "dataset.name=toy"),
+            *("model.preprocessing=release", "model.output=softmax"),
             *(f"dataset.shards={shards}", "players.grid=2", "tracking=disabled"),
             *("methods=[saliency,random_0]", "metrics=[regions]", f"out={directory}/v1"),
         ]

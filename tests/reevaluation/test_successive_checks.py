@@ -112,6 +112,7 @@ def test_a_check_keeps_the_precision_of_its_baseline_if_it_still_exists(stored, 
 def test_a_bare_checkpoint_gets_the_crop_that_its_baseline_has_recorded():
     pets.save_pets(Path("pets"), [CAT, DOG])
     recorded = {"img_size": 48, "crop_pct": 0.875, "mean": [0.5] * 3, "std": [0.5] * 3}
+    recorded["interpolation"] = "bilinear"
     torch.save({"state_dict": pets.network().state_dict(), "args": recorded}, "recorded.pth")
     model = [setting for setting in pets.SETTINGS if "preprocessing" not in setting]
     settings = ("model.weights=recorded.pth", "findings.enabled=false", "out=run", PLUGINS)

@@ -16,6 +16,7 @@ SETTINGS = (
     "model.name=tests.support.colour_network.ColourNetwork",
     "+model.preprocessing={input_size:[3,32,32],mean:[0.5,0.5,0.5],std:[0.5,0.5,0.5],crop_pct:1.0}",
     f"players.grid={GRID}",
+    "model.output=softmax",
 )
 
 

@@ -9,6 +9,11 @@ WITHOUT_RAY = ("cluster.actors=0", "engine.images_in_flight=1")
 """With one image at a time, the last digits of a row do not depend on the other images."""
 ONE_METRIC = "metrics=[regions]"
 """It halves the rows and the time of a test that is not about the default table."""
+STATEMENTS = (
+    "model.preprocessing={crop_mode:center,interpolation:bilinear}",
+    "model.output=softmax",
+)
+"""What a test's own network must also state if its images lack labels or the input's size."""
 DEFAULT_METRICS = "<the default metrics>"
 """In place of an argument, it keeps the helpers from adding `ONE_METRIC`."""
 METRIC_CHOICES = (DEFAULT_METRICS, "metrics=", "experiment=", "--config", "-cn", "--help")

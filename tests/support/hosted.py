@@ -20,7 +20,7 @@ N_WORKER_HOSTS = int(os.environ.get("WORKER_HOSTS", 2))
 
 def format_gpu_overrides(seconds: float = 0.0) -> str:
     """Return the overrides for a simulated GPU model with this batch time."""
-    network = "model=module model.name=faulty.gpu.StandIn label_check=warn"
+    network = "model=module model.name=faulty.gpu.StandIn label_check=skip"
     size = "+model.kwargs.side=8 model.preprocessing={input_size:[3,8,8]}"
     return f"{network} {size} +model.kwargs.seconds={seconds}"
 

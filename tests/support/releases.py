@@ -104,3 +104,8 @@ def assert_check_is_repeated_unchanged(command, out):
     assert repeated.keys() == stored.keys()
     for title, quantity in stored.items():
         assert repeated[title] == pytest.approx(quantity, abs=1e-6)
+
+
+def is_scored_in_another_box(row):
+    """Earlier releases have scored the heatmap of a wrong prediction in the box of the label."""
+    return row["measure"] in ("pointing", "energy") and row["target"] != row["label"]

@@ -23,6 +23,7 @@ from ...inference.players.model_input import read_model_input
 from ...inference.players.protocol import PlayersTraits
 from ...inference.players.regions import decode_regions
 from ...models import ImagePreprocessor
+from ...models.settings import remove_input_notes
 from . import encoding
 
 logger = logging.getLogger(__name__)
@@ -201,7 +202,8 @@ def load_class_names(
         return (images or RunImages(run, stored.dataset, plugins)).data.names()
 
     def read_model_names() -> Sequence[str] | None:
-        return getattr(build_component(stored.model, "model", plugins), "class_names", list)()
+        loader = build_component(remove_input_notes(stored.model), "model", plugins)
+        return getattr(loader, "class_names", list)()
 
     sources = [(stored.dataset, read_dataset_names), (stored.model, read_model_names)]
     # Boxes and regions have the model's classes, not the dataset's.

@@ -15,21 +15,27 @@ Coverage = Literal["auto", "input", "image"]
 """What a heatmap shows: the model's input, or the whole image in any aspect ratio."""
 
 
+class UnclearCoverageError(ValueError):
+    """A heatmap may show the model's crop or the whole image."""
+
+
 def align_heatmap(name: str, heat_HW: Tensor, view: View, covers: Coverage) -> Heatmap:
     """Return a heatmap that covers the input, at the input's resolution or a lower one.
 
     Padding gets the lowest value. A size that leaves `auto` undecided is a ValueError.
     """
     input_hw = tuple(view.image_CHW.shape[1:])
-    if covers != "image" and heat_HW.shape == input_hw:
-        return Heatmap(heat_HW, is_read_as_before=True)
+    has_input_size = heat_HW.shape == input_hw
     if covers == "input":
-        return _limit_resolution(heat_HW, input_hw)
+        return _limit_resolution(heat_HW, input_hw)._replace(is_read_as_before=has_input_size)
 
     sample, n_channels = view.sample, len(view.image_CHW)
     assert sample is not None
     image_hw = read_image_size(sample.encoded, exif=sample.exif, channels=n_channels)
     resized_hw, index_HW = locate_input_pixels(image_hw, view.preprocessing)
+    if covers == "auto" and has_input_size:
+        _check_covers_input(name, heat_HW.shape, image_hw, input_hw, resized_hw != input_hw)
+        return Heatmap(heat_HW, is_read_as_before=True)
     upright_HW = heat_HW
     if sample.exif is None and heat_HW.shape == read_image_size(
         sample.encoded, channels=n_channels
@@ -95,11 +101,12 @@ def _check_covers_input(
     input_hw: Sequence[int],
     is_cropped: bool,
 ) -> None:
-    """Raise ValueError unless a map has cells of the input, or the input is the whole image."""
+    """Raise ValueError unless the input is the whole image, and the map can show it."""
     is_whole = _have_same_aspect(size, input_hw) or _have_same_aspect(size, image_hw)
-    if not is_grid_of_input(size, input_hw) and (is_cropped or not is_whole):
+    if is_cropped or not (is_whole or is_grid_of_input(size, input_hw)):
         map_size, image_size, input_size = (f"{h}x{w}" for h, w in (size, image_hw, input_hw))
-        raise ValueError(
+        error_type = UnclearCoverageError if is_cropped else ValueError
+        raise error_type(
             f"{name} has {map_size} pixels, the image has {image_size} and the model's input has "
             f"{input_size}, so it is unclear what the map shows. Set the method's covers=image for "
             "the whole image, or covers=input for the model's input."

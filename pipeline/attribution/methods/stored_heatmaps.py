@@ -21,7 +21,7 @@ from ...inference.game import Game
 from ...inference.players import View, build_blank_view
 from .base import MethodCoroutine, ScoringMethod, use_for_all_objectives
 from .heatmap_alignment import Coverage, align_heatmap
-from .heatmap_files import InputLayout, decode_heatmap_file
+from .heatmap_files import Heatmap, InputLayout, decode_heatmap_file
 from .heatmaps import check_is_finite, rank_players_by_heatmap
 
 REREAD_SUFFIX = ".2"
@@ -52,8 +52,8 @@ class StoredHeatmaps(ScoringMethod):
     path: str
     # What follows the key in a file's name, such as npz, pt, png or saliency.npy.
     extension: str = "npy"
-    # What a map shows: input (the model's crop) | image (all of it, even if squashed) | auto (input
-    # for a map of the input's size or a coarser grid, and image for one of the image's size).
+    # What a map shows: input (the model's crop) | image (all of it, even if squashed) | auto (image
+    # for a map of the image's size). If the model crops or pads, a run asks about any other map.
     covers: Coverage = setting("auto", later=True)
     # The masking with which your method has hidden pixels, such as zero or blur. A comparison under
     # several maskings does not count it as unseen.
@@ -83,25 +83,39 @@ class StoredHeatmaps(ScoringMethod):
         layout: InputLayout | None = None,
     ) -> Sample:
         """Add the aligned heatmap, or the error for `explain`, to a sample and its content."""
-        name = f"The heatmap of '{sample.key}'"
-        view = replace(build_blank_view(preprocessing), sample=sample)
         content = b""
         try:
             content = matcher.read(sample.shard, sample.key)
-            own_layout = None if self.covers == "image" else layout
-            decoded = decode_heatmap_file(name, content, len(view.image_CHW), own_layout)
-            aligned = align_heatmap(name, decoded.heat_HW, view, self.covers)
+            aligned = self.read_heatmap(content, sample, preprocessing, layout)
             np.save(buffer := io.BytesIO(), aligned.heat_HW.numpy())
             members = {self.input_name: buffer.getvalue()}
-            suffix = (
-                "" if decoded.is_read_as_before and aligned.is_read_as_before else REREAD_SUFFIX
-            )
+            suffix = "" if aligned.is_read_as_before else REREAD_SUFFIX
             suffix = ENLARGED_SUFFIX if aligned.had_blocks else suffix
         except ValueError as error:
             members = {f"{self.input_name}.error": str(error).encode()}
             suffix = REREAD_SUFFIX if content else ""
         sample = add_inputs(sample, {self.input_name: content}, suffix)
         return replace(sample, members={**sample.members, **members})
+
+    def read_heatmap(
+        self,
+        content: bytes,
+        sample: Sample,
+        preprocessing: Mapping[str, Any],
+        layout: InputLayout | None,
+    ) -> Heatmap:
+        """Decode the file of a sample, and lay it over the model's input, or raise ValueError."""
+        name = f"The heatmap of '{sample.key}'"
+        view = replace(build_blank_view(preprocessing), sample=sample)
+        own_layout = None if self.covers == "image" else layout
+        decoded = decode_heatmap_file(name, content, len(view.image_CHW), own_layout)
+        aligned = align_heatmap(name, decoded.heat_HW, view, self.covers)
+        return aligned if decoded.is_read_as_before else aligned._replace(is_read_as_before=False)
+
+    def raise_stored_error(self, sample: Sample) -> None:
+        """Raise ValueError if `attach_heatmap` has found no usable heatmap for a sample."""
+        if error := sample.members.get(f"{self.input_name}.error"):
+            raise ValueError(error.decode())
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Derive one order that serves both objectives, without running the model."""
@@ -122,8 +136,7 @@ class StoredHeatmaps(ScoringMethod):
                 "Stored heatmaps exist only for the samples of a dataset. In Python, pass your "
                 "heatmaps to pixel_quorum.evaluate_heatmaps."
             )
-        if error := view.sample.members.get(f"{self.input_name}.error"):
-            raise ValueError(error.decode())
+        self.raise_stored_error(view.sample)
         return torch.from_numpy(np.load(io.BytesIO(view.sample.members[self.input_name])))
 
 

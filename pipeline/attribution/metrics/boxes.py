@@ -1,5 +1,6 @@
 """The pointing game and the energy, against the bounding boxes of a sample."""
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -44,8 +45,9 @@ class Boxes(BaseMetric, place="metric"):
     form: Literal["xyxy", "xywh"] = "xyxy"
     # For pointing: the allowed distance from a box, in pixels of the model's input.
     tolerance: int = setting(15, at_least(0))
-    # Which boxes count. target_or_all: those of the explained class, or all if it has none |
-    # target: those of the explained class, or the row fails | all: every box
+    # Which boxes count. target_or_all: those of the explained class, or all if no box has a
+    # class. Other images get no value | target: those of the explained class, or the row fails |
+    # all: every box
     classes: Literal["target_or_all", "target", "all"] = setting("target_or_all", later=True)
 
     measures: ClassVar[Measures] = {
@@ -85,7 +87,8 @@ class Boxes(BaseMetric, place="metric"):
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Return a `value` of 0 or 1 (pointing), or the heatmap's fraction in the boxes (energy).
 
-        A sample without boxes raises an error. The blank image of a dry run gets the value 0.
+        A sample without boxes raises an error, and one with only those of other classes gets NaN.
+        The blank image of a dry run gets the value 0.
         """
         yield from ()
         view = game.view
@@ -97,6 +100,8 @@ class Boxes(BaseMetric, place="metric"):
                 "metrics: This metric needs the boxes of a dataset's samples, but the image was "
                 "passed without a sample. Use `pixel-quorum run`, or choose another metric."
             )
+        if self.may_lack_value(view.sample, game.target):
+            return {"measure": self.measure, "value": math.nan}
         mark = partial(self.mark_object, view.sample, game.target, view.preprocessing)
         inside_HW = compute_once(view, (self, game.target), mark)
         heatmap_HW = compute_pixel_importance(attribution, game)
@@ -106,6 +111,24 @@ class Boxes(BaseMetric, place="metric"):
             regions_HW = get_pointed_regions(attribution, game)
             value = compute_pointing(heatmap_HW, inside_HW, self.tolerance, regions_HW)
         return {"measure": self.measure, "value": value}
+
+    def may_lack_value(self, sample: Sample, target: str | int) -> bool:
+        """Check whether an image's boxes have classes, and the explained class may be none of them.
+
+        `target` is a class, `label` or `prediction`.
+        """
+        if self.classes != "target_or_all" or not sample.has_class_target:
+            return False
+        try:
+            boxes = read_labelled_boxes(sample, self.field, self.form)
+        except ValueError:  # `mark_object` reports invalid boxes.
+            return False
+        if all(box.category is None for box in boxes):
+            return False
+        explained = sample.label if target == "label" else target
+        if not isinstance(explained, int):
+            return True
+        return not select_boxes_of_class(boxes, explained, sample.class_names)
 
     def measure_object_share(self, sample: Sample) -> float:
         """Return the share of the uncropped image that lies in any box, or raise ValueError."""

@@ -17,12 +17,11 @@ from ...analysis.statistics.classifications import read_matrix
 from ...analysis.statistics.intervals import Interval, estimate_mean
 from ...analysis.statistics.units import estimate_rate, number_values
 from ...data.identities import build_path_reader, list_path_settings
+from ...data.named_subjects import MIN_NAMED_SHARE, MIN_SUBJECTS
 from ..similarity.leaks import Copy, LeakSearch
 from .accuracy import LabelledImages
 from .leaks import MIN_BLOCKING_SHARE
 
-MIN_SUBJECTS = 6
-MIN_NAMED_SHARE = 0.9
 MAX_COLLISION_RATE = 0.35
 """If two images of a large class share a name more often, the name is a batch or a source."""
 MIN_LARGE_CLASS_SHARE = 0.1

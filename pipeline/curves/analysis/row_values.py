@@ -18,6 +18,7 @@ from ...analysis.statistics.pooled_ratios import pool_values
 from ...analysis.statistics.stored_rows import StoredRows
 from ...attribution.methods.base import uses_masking
 from ...attribution.methods.heatmaps import EMPTY_HEATMAP
+from ...attribution.metrics.boxes import Boxes
 from ...attribution.metrics.direction import get_direction_sign
 from ...core.components.limits import OBJECTIVES
 from ...core.storage import RunDir
@@ -96,7 +97,10 @@ def read_row_values(run: RunDir, options: AggregationOptions) -> RowValues:
         GroupLabels.from_row({**key, "measure": measure, "objective": key["objective"] * has_curve})
         for key, measure, has_curve in zip(keys, measures, have_curves, strict=True)
     ]
-    counted_N = mark_counted_rows(table_columns, group_N, stored_rows.image_N, stored_rows.ok_N)
+    # An image without a box of the explained class has no value.
+    lacks_box_N = np.isin(measures, list(Boxes.measures))[group_N] & np.isnan(columns["value"])
+    has_value_N = stored_rows.ok_N & ~lacks_box_N
+    counted_N = mark_counted_rows(table_columns, group_N, stored_rows.image_N, has_value_N)
     value_N = np.where(
         np.asarray(values["value"].is_null()), columns[DEFAULT_MEASURE], columns["value"]
     )

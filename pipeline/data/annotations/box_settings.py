@@ -15,7 +15,7 @@ from ...errors import UsageError
 from ..packers.boxes.coordinates import MAX_FRACTION, read_corners
 
 BOX_SIZE_FIELD = "dataset.box_size"
-BOX_READER_VERSION = 2
+BOX_READER_VERSION = 3
 """Increase it to have stored rows compared with their boxes once more."""
 
 

@@ -1,7 +1,8 @@
-"""Read class names from a file that is either a JSON list or has one name per line."""
+"""Read class names from a JSON list or object, or from a file with one name per line."""
 
 import json
 import re
+from typing import Any
 
 from ...errors import UsageError
 from ..parsing.strings import (
@@ -13,7 +14,10 @@ from ..parsing.strings import (
 )
 from ..parsing.text_reading import read_required_text
 
-CLASS_NAMES_ADVICE = "Give a JSON list, a text file with one name per line, 'imagenet' or null."
+CLASS_NAMES_ADVICE = (
+    "Give a JSON list, a JSON object with a name for each number or folder, a text file with one "
+    "name per line, 'imagenet' or null."
+)
 _HEADER_NAMES = frozenset(
     {"category", "class", "classes", "classname", "classnames", "label", "labels", "name", "names"}
 )
@@ -34,8 +38,18 @@ def read_class_names(option: str, url: str, fix: str) -> list[str] | None:
     return parse_class_names(text, f"{option}={url}", is_json=url.lower().endswith(".json"))
 
 
+def read_names_by_key(url: str) -> dict[str, str]:
+    """Read a JSON object with the name of each number or folder. Any other file gives no names."""
+    try:
+        return _convert_json_object(json.loads(read_required_text("dataset.class_names", url, "")))
+    except UsageError, ValueError, RecursionError:  # `read_class_names` reports this.
+        return {}
+
+
 def are_names_numbered_from_one(url: str) -> bool:
     """Check whether a file of class names has numbered lines that start at 1, such as `1,cat`."""
+    if names_by_key := read_names_by_key(url):
+        return "1" in names_by_key and "0" not in names_by_key
     try:
         text = read_required_text("dataset.class_names", url, CLASS_NAMES_ADVICE)
     except UsageError:  # `read_class_names` reports this.
@@ -46,13 +60,13 @@ def are_names_numbered_from_one(url: str) -> bool:
 
 
 def parse_class_names(text: str, where: str, *, is_json: bool) -> list[str] | None:
-    """Parse a JSON list of class names, or a text with one name per line. An empty text gives None.
+    """Parse class names as JSON, or as a text with one name per line. An empty text gives None.
 
     Lines may be numbered, as in `0,cat`. The numbers may start at 0 or 1 and come in any order. A
-    text that starts with `[` is always read as JSON. A header, an empty line or a gap in the
+    text that starts with a bracket is read as JSON. A header, an empty line or a gap in the
     numbering raises UsageError, because it would shift the names to the wrong classes.
     """
-    if is_json or text.lstrip().startswith("["):
+    if is_json or text.lstrip().startswith(("[", "{")):
         return _parse_json_names(text, where)
     lines = [line.strip(FIELD_PADDING) for line in compose_accents(text).split("\n")]
     while lines and not lines[-1].strip('"' + FIELD_PADDING):
@@ -92,14 +106,43 @@ def _mark_line_numbers(text: str) -> str:
 
 
 def _parse_json_names(text: str, where: str) -> list[str]:
-    """Parse a JSON list of strings into cleaned class names."""
+    """Parse a JSON list of strings, or an object that numbers them, into cleaned class names."""
     try:
         names = json.loads(text)
     except (ValueError, RecursionError) as error:
         raise UsageError(f"{where} is not valid JSON ({error}). {CLASS_NAMES_ADVICE}") from None
+    if names_by_key := _convert_json_object(names):
+        first = int("0" not in names_by_key)
+        keys = [str(first + number) for number in range(len(names_by_key))]
+        if names_by_key.keys() != set(keys):
+            raise UsageError(
+                f"{where}: The keys are neither the names of all class folders, nor the numbers "
+                "from 0 or 1 without a gap. Add the missing classes."
+            )
+        return [names_by_key[key] for key in keys]
     if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
         raise UsageError(f"{where} is not a list of names. {CLASS_NAMES_ADVICE}")
     return [flatten_whitespace(compose_accents(name)).strip() for name in names]
+
+
+def _convert_json_object(content: object) -> dict[str, str]:
+    """Return the names by number or folder from an object in one of its usual forms, if it is one.
+
+    These are `id2label`, also inside a model's configuration, its inverse `label2id`, and Keras's
+    index of ImageNet, whose values are an ID and a name.
+    """
+    if not isinstance(content, dict):
+        return {}
+    if "id2label" in content:
+        return _convert_json_object(content["id2label"])
+    if all(type(value) is int for value in content.values()):
+        content = {str(number): name for name, number in content.items()}
+    names: dict[str, Any] = {
+        key: x[-1] if isinstance(x, list) and x else x for key, x in content.items()
+    }
+    if not all(isinstance(name, str) for name in names.values()):
+        return {}
+    return {key: flatten_whitespace(compose_accents(name)).strip() for key, name in names.items()}
 
 
 def _sort_numbered_lines(lines: list[str], where: str) -> list[str]:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...errors import UsageError
-from ..parsing.number_parsing import is_missing_value, parse_integer
+from ..parsing.number_parsing import is_missing_value, is_number, parse_integer
 from ..parsing.strings import flatten_whitespace, normalize_name
 from ..parsing.text_encoding import decode_text
 from .class_matching import expand_class_spellings, match_class_names
@@ -96,8 +96,8 @@ def interpret_label_column(cells: Mapping[str, int], *, names_only: bool = False
         names_only: Whether every non-empty cell is a class name, even `7`, `none` or `n/a`.
 
     Raises:
-        AmbiguousLabelError: If the column mixes class indices and names, or has `NA` among codes
-            such as `EU`.
+        AmbiguousLabelError: If the column mixes class indices and names, holds fractions, or has
+            `NA` among codes such as `EU`.
     """
     missing = [cell for cell in cells if (not cell if names_only else is_missing_value(cell))]
     unlabelled: dict[str, int | None] = dict.fromkeys(missing)
@@ -113,6 +113,8 @@ def interpret_label_column(cells: Mapping[str, int], *, names_only: bool = False
     if all(cell.casefold() in BOOLEAN_NAMES for cell in labels):
         booleans = {cell: BOOLEAN_NAMES.index(cell.casefold()) for cell in labels}
         return LabelColumn(unlabelled | booleans, list(BOOLEAN_NAMES))
+    if not names_only and all(is_number(cell) and not cell.lstrip("-").isdigit() for cell in names):
+        raise AmbiguousLabelError(names[0], "a class index or a class name instead of a fraction")
     # If the names are all long numeric IDs, the short numbers among them are IDs too.
     are_ids = all(cell.isascii() and cell.isdigit() for cell in names)
     if numbers and not are_ids:

@@ -66,6 +66,8 @@ class CsvFile:
     box_format: str | None = setting(None, later=True)
     # pixels, fractions or percent. null decides by the values.
     box_units: str | None = setting(None, later=True)
+    # The column of a list of boxes that holds their classes. none says that they have no classes.
+    box_class: str | None = setting(None, later=True)
     anywhere: ClassVar[bool] = False
     _settings_group: ClassVar[str] = "source"
     """The group under which messages name the settings."""
@@ -124,6 +126,11 @@ class CsvFile:
         )
 
     @property
+    def header(self) -> list[str]:
+        """The names of the columns."""
+        return list(filter(None, self._table.header))
+
+    @property
     def has_boxes(self) -> bool:
         """Whether the list has box columns."""
         return self._box_columns is not None
@@ -136,7 +143,7 @@ class CsvFile:
     @property
     def _convention(self) -> BoxConvention:
         """The settings for the coordinates of boxes."""
-        return BoxConvention(self.box_format, self.box_units, self._settings_group)
+        return BoxConvention(self.box_format, self.box_units, self._settings_group, self.box_class)
 
     @cached_property
     def _table(self) -> SourceTable:
@@ -147,6 +154,7 @@ class CsvFile:
             encoding=self.encoding,
             group=self._settings_group,
             has_label_sets=self.label_separator is not None,
+            names_only=self.labels == "names",
         )
 
     @cached_property
@@ -172,6 +180,9 @@ class CsvFile:
             return BoxSet(source=""), ""
         box_set = self._box_columns.read(self._get_box_class)
         try:
+            if self.box_class is not None or not self._labels.columns:
+                get_class = self._box_columns.build_class_reader(self._convention)
+                box_set = self._box_columns.read(get_class)
             convert_to_corners(box_set, self._box_columns.formats, self._convention)
         except UnclearBoxesError as error:  # Most commands need only the images and the labels.
             logger.warning("%s", error)

@@ -96,6 +96,13 @@ class ImageFiles:
         )
 
     @cached_property
+    def json_files(self) -> dict[str, str]:
+        """The JSON file of the same name beside each image that has one, by the image's key."""
+        files, _ = self._listing
+        paths = {x.key: f"{x.path.rpartition('.')[0]}.json" for x in self.layout.images}
+        return {key: files[path].url for key, path in paths.items() if path in files}
+
+    @cached_property
     def _root(self) -> str:
         """The common directory of the patterns."""
         return os.path.commonpath([_find_base_directory(pattern) for pattern in self.patterns])

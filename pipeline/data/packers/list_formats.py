@@ -26,10 +26,10 @@ UNNAMED_COLUMN = "column_{}"
 """The name of a field of such lines, counted from 1."""
 _INDEX = re.compile(r"-?[0-9]+")
 _FRACTION = re.compile(r"-?[0-9]*\.[0-9]+(e-?[0-9]+)?|[0-9]e-[0-9]+", re.I)
-_SYNSET_AND_BOX = re.compile(
-    r"(?P<label>n\d{8})\s+(?P<left>\d+)\s+(?P<top>\d+)\s+(?P<right>\d+)\s+(?P<bottom>\d+)"
+_TINY_IMAGENET_LINE = re.compile(
+    r"(?:(?P<synset>n\d{8})_)?\S+\s+(?(synset)|(?P<label>n\d{8})\s+)(?P<box>(?:\d+\s+){3}\d+)"
 )
-"""Matches what follows the path in Tiny ImageNet's `val_annotations.txt`."""
+"""Matches a line of Tiny ImageNet's `val_annotations.txt`, or of a class's `<ID>_boxes.txt`."""
 _NAME_AND_BOX = re.compile(r"(?P<label>[^\W\d_].*?) (?P<bbox>(?:[0-9.]+ ){3}[0-9.]+)")
 
 
@@ -69,13 +69,12 @@ def _convert_path_lines(text: str, has_label_sets: bool) -> str:
     if not matches or not all(matches):
         return text
     records = [{"path": match["path"], "label": match["label"]} for match in matches if match]
-    for pattern in (_SYNSET_AND_BOX, _NAME_AND_BOX):
-        boxes = [
-            pattern.fullmatch((record["label"] or "").replace("\t", " ")) for record in records
-        ]
-        if all(boxes):
-            pairs = zip(records, filter(None, boxes), strict=True)
-            return _format_as_csv(record | box.groupdict() for record, box in pairs)
+    lines = [_TINY_IMAGENET_LINE.fullmatch(match[0]) for match in matches if match]
+    boxes = [_NAME_AND_BOX.fullmatch((x["label"] or "").replace("\t", " ")) for x in records]
+    for found, read in ((lines, _read_tiny_imagenet_line), (boxes, re.Match.groupdict)):
+        if all(found):
+            pairs = zip(records, filter(None, found), strict=True)
+            return _format_as_csv(record | read(match) for record, match in pairs)
     rows = [_split_behind_path(match) for match in matches if match]
     if has_label_sets or not (names := _name_columns(rows)):
         return _format_as_csv(records)
@@ -83,6 +82,13 @@ def _convert_path_lines(text: str, has_label_sets: bool) -> str:
         {"path": record["path"], **dict(zip(names, row, strict=True))}
         for record, row in zip(records, rows, strict=True)
     )
+
+
+def _read_tiny_imagenet_line(match: re.Match[str]) -> dict[str, Any]:
+    """Return the label and the box, whose right and bottom pixels belong to the object."""
+    left, top, right, bottom = map(int, match["box"].split())
+    corners = {"left": left, "top": top, "right": right + 1, "bottom": bottom + 1}
+    return {"label": match["synset"] or match["label"], **corners}
 
 
 def _split_behind_path(match: re.Match[str]) -> list[str]:

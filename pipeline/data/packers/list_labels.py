@@ -17,13 +17,15 @@ from ..classes.labels import AmbiguousLabelError
 from ..file_types import ROBOFLOW_LIST_NAME
 from ..parsing.number_parsing import is_missing_value
 from ..parsing.strings import normalize_name
-from .column_names import collect_class_names
+from .column_names import ask_for_column, collect_class_names
 from .lines import build_line_error
 from .list_formats import UNNAMED_COLUMN
 from .table import SourceTable
 
 UNKNOWN_LABELS_FIELD = "unknown_labels"
 """The field of a sample's JSON that lists the label columns which say neither yes nor no."""
+NIH_LABEL_COLUMN = "Finding Labels"
+"""In the NIH's list of chest X-rays, this column joins the findings of an image with a bar."""
 _PRESENT = frozenset({"1", "1.0", "1,0", "true"})
 _ABSENT = frozenset({"0", "0.0", "0,0", "false"})
 
@@ -69,11 +71,16 @@ def read_list_labels(
     known = table.known_columns
     if label is not None and not isinstance(label, str):
         return _read_class_columns(table, [_find_column(table, name, group) for name in label])
+    if label is None and len(table.label_choices) > 1:
+        choices = table.label_choices
+        raise UsageError(ask_for_column(f"{group}.label", table.path, choices, table.header))
     column = (
         _find_column(table, label, group) if label else known.get("label", known.get("class_name"))
     )
     if column is None:
         return _read_class_columns(table, _detect_class_columns(table))
+    if table.header[column] == NIH_LABEL_COLUMN and not names_only:
+        separator = separator or "|"
 
     first_lines: dict[str, int] = {}
     for line_number, fields in table:

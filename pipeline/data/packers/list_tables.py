@@ -8,7 +8,7 @@ from .column_names import (
     CLASS_NAME_COLUMN_NAMES,
     PATH_COLUMN_NAMES,
     UNCERTAIN_PATH_COLUMN_NAMES,
-    find_label_column,
+    list_label_columns,
 )
 from .lines import build_line_error
 from .list_formats import read_as_csv_text
@@ -25,23 +25,29 @@ def read_list_table(
     encoding: str | None = None,
     group: str,
     has_label_sets: bool = False,
+    names_only: bool = False,
 ) -> SourceTable:
     """Read a list of images as a table with the known column `path`.
 
-    A column such as `target` stands in for a missing `label`. A column whose values are splits
+    `list_label_columns` chooses the column `label`. A column whose values are splits
     stands in for a missing `split`, and stays among the other columns too.
     """
     table = find_list_header(
         path, path_column=path_column, encoding=encoding, group=group, has_label_sets=has_label_sets
     )
     known_columns, other_columns = dict(table.known_columns), dict(table.other_columns)
-    if "label" not in known_columns and (name := find_label_column(other_columns)):
-        known_columns["label"] = other_columns.pop(name)
+    if (column := known_columns.pop("label", None)) is not None:
+        other_columns = {table.header[column]: column} | other_columns
+    choices = list_label_columns(other_columns, table.read_column, names_only=names_only)
+    if choices:
+        known_columns["label"] = other_columns.pop(choices[0])
     if "split" not in known_columns:
         records = ({name: fields[i] for name, i in other_columns.items()} for _, fields in table)
         if name := find_split_column(collect_column_values(records if other_columns else ())):
             known_columns["split"] = other_columns[name]
-    return replace(table, known_columns=known_columns, other_columns=other_columns)
+    return replace(
+        table, known_columns=known_columns, other_columns=other_columns, label_choices=choices
+    )
 
 
 def find_list_header(

@@ -2,6 +2,7 @@
 
 import csv
 import io
+import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
@@ -34,6 +35,7 @@ class SourceTable:
         known_columns: The index of each column that the reader knows, by the reader's name for it.
         other_columns: The index of every other named column, by its name in the header.
         header: The name of every column.
+        label_choices: The result of `list_label_columns`, whose first column is the known `label`.
     """
 
     path: Path
@@ -44,6 +46,12 @@ class SourceTable:
     known_columns: Mapping[str, int]
     other_columns: Mapping[str, int]
     header: Sequence[str] = ()
+    label_choices: Sequence[str] = ()
+
+    def read_column(self, name: str) -> list[str]:
+        """Return the cells of a column of the header."""
+        column = self.header.index(name)
+        return [fields[column] for _, fields in self]
 
     def __iter__(self) -> Iterator[Row]:
         """Yield the line number and fields of the non-empty rows below the header.
@@ -107,6 +115,7 @@ def parse_source_table(
     while not names[-1]:
         names.pop()
     header_text = separator.join(names)
+    names = _expand_brackets(names)
     known_columns: dict[str, int] = {}
     for name, synonyms in known.items():
         matches = _find_columns(names, name, synonyms)
@@ -126,6 +135,18 @@ def parse_source_table(
     return SourceTable(
         path, text, separator, line_number, len(names), known_columns, other_columns, names
     )
+
+
+def _expand_brackets(names: list[str]) -> list[str]:
+    """Name the columns of an unquoted title such as `Size[x,y]` as `Size x` and `Size y`."""
+    expanded, stem = [], ""
+    for position, name in enumerate(names):
+        opening = re.fullmatch(r"([^\[\]]+)\[([^\[\]]+)", name)
+        if opening and any(later.endswith("]") for later in names[position:]):
+            stem, name = f"{opening[1].strip()} ", opening[2]
+        expanded.append(stem + name.removesuffix("]") if stem else name)
+        stem = "" if name.endswith("]") else stem
+    return expanded
 
 
 def _find_header(path: Path, text: str, needed: str, synonyms: Collection[str]) -> _Header:

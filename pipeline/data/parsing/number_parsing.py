@@ -6,6 +6,7 @@ decimal commas.
 
 import math
 import re
+from collections import Counter
 from collections.abc import Iterable
 
 MISSING_VALUES = frozenset(
@@ -22,6 +23,23 @@ _OTHER_MARK = {".": ",", ",": "."}
 def is_missing_value(text: str) -> bool:
     """Check whether a table cell is empty, or a placeholder such as `NaN`, `n/a` or `-1`."""
     return text.casefold() in MISSING_VALUES
+
+
+def is_number(text: str) -> bool:
+    """Check whether a cell holds one number with either decimal mark."""
+    return bool(re.fullmatch(r"[+-]?([0-9]+[.,]?[0-9]*|[.,][0-9]+)([eE][+-]?[0-9]+)?", text))
+
+
+def are_fractional(cells: Iterable[str]) -> bool:
+    """Check whether all filled cells hold numbers, of which most are not whole.
+
+    A comma may also separate two labels, as in `1,5`. Such numbers do not count as fractions.
+    """
+    counts = Counter(cell for cell in cells if not is_missing_value(cell))
+    if not all(map(is_number, counts)):
+        return False
+    n_fractions = sum(n for cell, n in counts.items() if "," not in cell and float(cell) % 1)
+    return n_fractions > counts.total() / 2
 
 
 def parse_integer(text: str) -> int:

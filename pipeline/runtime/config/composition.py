@@ -25,6 +25,7 @@ from omegaconf.errors import (
 
 from ...core.components import check_plugins, check_targets, suggest_names
 from ...core.components.limits import check_limits
+from ...core.facts import RELEASE_CHOICE
 from ...core.system.error_messages import format_one_line
 from ...errors import UsageError
 from .error_messages import (
@@ -286,6 +287,8 @@ def _assign_value(
     if kind is None:
         raise explain_unknown_setting(name, defaults, "+" if has_plus else "")
     value = parse_override_value(text, kind, name)
+    if name == "model.preprocessing" and value == RELEASE_CHOICE:
+        value = {RELEASE_CHOICE: True}
     may_add = kind.accepts_any_key or has_plus
     try:
         OmegaConf.update(config, name, value, merge=True, force_add=may_add)

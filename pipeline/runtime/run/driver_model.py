@@ -101,7 +101,7 @@ class DriverModel:
         Steps have no `label_check`, and skip it.
 
         Raises:
-            UsageError: If a fact that the results need is wrong, or is a guess without support.
+            UsageError: If a fact that the results need is wrong, or if nobody has stated it.
         """
         from ...preflight.label_check import LabelCheck, needs_class_order, resolve_facts
 

@@ -10,7 +10,7 @@ from itertools import groupby
 from typing import Any
 
 from ...core.components.options import Settings
-from ...core.facts import INPUT_CONFIRMED_KEY
+from ...core.facts import UNUSED_DEFAULTS_KEY
 from ...core.storage.versions import RowVersion
 from ...core.system.credentials import redact_secrets
 
@@ -55,7 +55,7 @@ class Result:
 
     def select_settings(self, settings: Settings) -> Settings:
         """Return the settings of a run that has only this result's metric and masking."""
-        omitted = ("curve_maskings", INPUT_CONFIRMED_KEY)  # The model's facts store the latter.
+        omitted = ("curve_maskings", UNUSED_DEFAULTS_KEY)  # The model's facts store the latter.
         kept = {name: value for name, value in settings.items() if name not in omitted}
         return {**kept, **self.own_settings}
 

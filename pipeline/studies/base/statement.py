@@ -343,8 +343,8 @@ def _format_source(facts: Sequence[Fact]) -> str:
         return ""
     if is_default(first):
         return f"[default; change with {', '.join(f'{name}=' for name in settings)}]"
-    if first.source == "confirmed":
-        return f"[guessed from {first.origin}; the accuracy supports it]"
+    if first.source == "unused":
+        return "[no open value changes the sampled images]"
     if not first.is_assumed:
         return "[given]" if first.source == "given" else f"[from {first.origin}]"
     keys = [x.removeprefix(PREPROCESSING_PREFIX) for x in settings]

@@ -142,5 +142,6 @@ def test_trial_refuses_the_released_network_in_place_of_a_fine_tuned_one(network
     tuned = copy.deepcopy(network)
     tuned.reset_classifier(3)
     options = {"transform": TRANSFORM, "workers": 0, "out": tmp_path / "run"}
+    options["settings"] = ["label_check=skip"]
     with pytest.raises(UsageError, match="other weights"):
         compare_methods(tuned, tmp_path, methods=[built_once], **options)

@@ -80,7 +80,7 @@ def test_every_form_gives_the_values_of_its_patches(form):
 
 def test_attributions_of_three_channels_are_summed_and_keep_their_rows():
     cells_hwC = np.random.default_rng(0).random((4, 4, 3))
-    scores_hw, is_kept = score(save(cells_hwC.repeat(4, 0).repeat(4, 1)), (50, 70))
+    scores_hw, is_kept = score(save(cells_hwC.repeat(4, 0).repeat(4, 1)), (50, 70), covers="input")
     np.testing.assert_allclose(scores_hw, cells_hwC.sum(2), atol=1e-6)
     assert is_kept
 
@@ -128,7 +128,9 @@ def test_padding_gets_the_lowest_value():
 def test_a_map_of_the_squashed_image_is_stretched_and_cropped():
     column_HW = np.tile(np.arange(16) + 0.5, (16, 1))
     assert score(save(column_HW), (32, 64), covers="image")[0][0].tolist() == [5, 7, 9, 11]
-    assert score(save(column_HW), (32, 64))[0][0].tolist() == [2, 6, 10, 14]
+    assert score(save(column_HW), (32, 64), covers="input")[0][0].tolist() == [2, 6, 10, 14]
+    with pytest.raises(ValueError, match="unclear what the map shows"):
+        score(save(column_HW), (32, 64))
 
 
 def test_cells_that_span_several_patches_are_interpolated_as_a_cam_is():

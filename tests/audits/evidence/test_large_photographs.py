@@ -5,7 +5,7 @@ from PIL import JpegImagePlugin
 from pixel_quorum.audits.findings.manifest import read_manifest
 from pixel_quorum.core.storage import Storage
 from tests.support import pets
-from tests.support.commands import run_job_inline
+from tests.support.commands import STATEMENTS, run_job_inline
 
 SIZE = (1200, 900)
 
@@ -22,6 +22,6 @@ def test_a_whole_audit_decodes_each_large_photograph_in_full_once(tmp_path, monk
         JpegImagePlugin.JpegImageFile, "load_end", lambda image: decoded_sizes.append(image.size)
     )
     settings = [f"out={tmp_path}/run", "findings.image_text_model=null", "plugins=[tests]"]
-    run_job_inline("audit", str(tmp_path / "pets"), *pets.SETTINGS, *settings)
+    run_job_inline("audit", str(tmp_path / "pets"), *pets.SETTINGS, *STATEMENTS, *settings)
     assert {"concepts", "trials"} <= read_manifest(Storage(f"{tmp_path}/run")).keys()
     assert decoded_sizes.count(SIZE) == len(names)

@@ -524,7 +524,7 @@ def test_command_reports_a_mark_once_and_resumes_after_changes(tmp_path, shared_
         *("model=module", "model.name=linear.net", "model.weights=net.pth", "players=patch2"),
         f"model.preprocessing={{input_size:[3,{SIZE},{SIZE}],crop_pct:1.0}}",
         "model.preprocessing.mean=[0.485,0.456,0.406]",
-        "model.preprocessing.std=[0.229,0.224,0.225]",
+        *("model.preprocessing.std=[0.229,0.224,0.225]", "model.output=softmax"),
         *(shared_ray, "cluster.actors=1", "tracking=disabled"),
     )
     output = run("findings", "concepts=0")

@@ -42,7 +42,7 @@ from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.engine import Engine
 from pixel_quorum.inference.game import drive_coroutine
 from tests.support import pets
-from tests.support.commands import run_job_inline
+from tests.support.commands import STATEMENTS, run_job_inline
 from tests.support.hub import skip_without_hub
 
 N_PER_CLASS = 12
@@ -197,7 +197,13 @@ def test_a_class_whose_object_is_never_found_is_given_up_early(
 
 
 def audit(*settings: str, out: str = "run") -> dict:
-    model = (*pets.SETTINGS, "model.kwargs.grass=20", "findings.concepts=0", "findings.groups=1")
+    model = (
+        *pets.SETTINGS,
+        *STATEMENTS,
+        "model.kwargs.grass=20",
+        "findings.concepts=0",
+        "findings.groups=1",
+    )
     settings += (f"out={out}", "evidence.enabled=false")
     assert run_job_inline("audit", "scenes", *model, *settings) == 0
     return json.loads(Path(out, "report/verdict.json").read_text())

@@ -14,7 +14,7 @@ from torch import nn
 from pixel_quorum import load_repair
 from pixel_quorum.errors import UsageError
 from tests.support import pets
-from tests.support.commands import run_job_inline
+from tests.support.commands import STATEMENTS, run_job_inline
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("one_thread")]
 QUICK = ("findings.concepts=0", "findings.groups=1", "findings.duplicates=false")
@@ -38,7 +38,14 @@ def project(tmp_path, monkeypatch):
 
 
 def audit(dataset, *settings):
-    arguments = (*pets.SETTINGS, *QUICK, "evidence.enabled=false", "out=run", *settings)
+    arguments = (
+        *pets.SETTINGS,
+        *STATEMENTS,
+        *QUICK,
+        "evidence.enabled=false",
+        "out=run",
+        *settings,
+    )
     assert run_job_inline("audit", dataset, *arguments) == 0
     return json.loads(Path("run/report/verdict.json").read_text())
 

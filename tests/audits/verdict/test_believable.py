@@ -14,7 +14,7 @@ import pixel_quorum
 from pixel_quorum.api.dataset_items import iterate_items
 from pixel_quorum.errors import UsageError
 from tests.support import pets
-from tests.support.commands import run_job_inline
+from tests.support.commands import STATEMENTS, run_job_inline
 
 pytestmark = pytest.mark.slow
 
@@ -29,7 +29,12 @@ def project(tmp_path, monkeypatch):
 
 
 def audit(dataset, *settings, out="run"):
-    assert run_job_inline("audit", dataset, *pets.SETTINGS, *QUICK, f"out={out}", *settings) == 0
+    assert (
+        run_job_inline(
+            "audit", dataset, *pets.SETTINGS, *STATEMENTS, *QUICK, f"out={out}", *settings
+        )
+        == 0
+    )
     return json.loads(Path(out, "report/verdict.json").read_text())
 
 
@@ -109,7 +114,14 @@ def test_training_images_without_a_subject_leave_a_required_check_for_leaks_unde
         paths = save(name, [CAT, DOG] * (len(subjects) // 2), seed=len(name))
         rows = [(path, path.parent.name, x) for path, x in zip(paths, subjects, strict=True)]
         write_list(f"{name}.csv", "path label patient_id", rows)
-    settings = ["train=train.csv", "require.checks=[leaks]", "out=run", *pets.SETTINGS, *QUICK]
+    settings = [
+        "train=train.csv",
+        "require.checks=[leaks]",
+        "out=run",
+        *pets.SETTINGS,
+        *STATEMENTS,
+        *QUICK,
+    ]
     assert run_job_inline("audit", "val.csv", *settings) == 4
     (result,) = json.loads(Path("run/report/verdict.json").read_text())["requirements"]
     assert "Leaks may hide in 2 " in result["text"]
@@ -239,7 +251,14 @@ def test_folders_beyond_the_outputs_of_the_model_are_refused():
     for day in range(4):
         save(f"days/2024-05-0{day}", [CAT] * 2, seed=day)
     Path("classes.txt").write_text("good\nscratched\n")
-    settings = ("days", *pets.SETTINGS, *QUICK, "dataset.class_names=classes.txt", "out=run")
+    settings = (
+        "days",
+        *pets.SETTINGS,
+        *STATEMENTS,
+        *QUICK,
+        "dataset.class_names=classes.txt",
+        "out=run",
+    )
     for path in Path("days").glob("*/cat/*.png"):
         path.rename(path.parent.parent / path.name)
     with pytest.raises(UsageError, match=r"4 classes \(2024-05-00.*dataset.class_level=0"):

@@ -22,7 +22,6 @@ from pixel_quorum.audits.verdict.records import (
 from pixel_quorum.audits.verdict.sentences import list_advice, state_headline
 from pixel_quorum.audits.verdict.terminal import format_screen
 from pixel_quorum.core.storage import Storage
-from pixel_quorum.preflight.label_check import TIME_LIMIT_WARNING
 from tests.audits.verdict.generated_rows import (
     describe_images,
     find_copies,
@@ -183,13 +182,10 @@ def test_two_confounders_give_the_advice_on_another_source_once():
     assert "image size" in step and "retrain" in step
 
 
-@pytest.mark.parametrize(
-    ("others", "status"), [([], "not_tested"), (["The class order is in doubt."], "failed")]
-)
-def test_a_check_of_the_setup_that_ran_out_of_time_has_not_failed(others, status):
-    warnings = [f"{TIME_LIMIT_WARNING} So far, 18 of 20 sampled images are correct.", *others]
+def test_a_warning_about_the_setup_is_a_risk():
+    warnings = ["The class order is in doubt."]
     verdict = judge_rows(TWO_CLASSES, predict(TWO_CLASSES), warnings=warnings)
-    assert (verdict.decision, verdict.checks["setup"].status) == ("risks", status)
+    assert (verdict.decision, verdict.checks["setup"].status) == ("risks", "failed")
 
 
 def test_a_class_too_small_for_the_search_for_confounders_is_not_passed():

@@ -254,7 +254,7 @@ SLOW_CASES = [
     Case(
         "repair watermark run $stamped_pets/images --font $font --unseen marked.tar "
         f"--model test_resnet --settings model.weights=$stamp_weights dataset.boxes=none {NO_RAY} "
-        "model.preprocessing={input_size:[3,32,32],crop_pct:1.0}",
+        "model.preprocessing={input_size:[3,32,32],crop_pct:1.0} model.preprocessing=release",
         '"recovered": [',
         {".TARGETS": {"watermark": 0}},
         after=["watermark $labelled_tars/0.tar $font marked.tar --images 4 --marked 2"],

@@ -9,7 +9,7 @@ import torch
 from pixel_quorum.core.system.command_caches import clear_command_caches
 from pixel_quorum.core.system.file_stamps import get_file_stamp, is_lasting
 from tests.support import pets
-from tests.support.commands import run_job_inline
+from tests.support.commands import STATEMENTS, run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.releases import read_row_files
 
@@ -39,7 +39,13 @@ def test_an_image_of_the_same_size_replaces_its_rows(name, tmp_path, monkeypatch
             if name.endswith(".tar")
             else ["dataset=images", f"dataset.path={folder}"]
         )
-        settings = (*pets.SETTINGS, "model.weights=pets.pth", "methods=[random_0]", "report=false")
+        settings = (
+            *pets.SETTINGS,
+            *STATEMENTS,
+            "model.weights=pets.pth",
+            "methods=[random_0]",
+            "report=false",
+        )
         assert run_job_inline("run", *data, *settings, "out=run") == 0
         return pq.read_table("run/results")["prediction"].to_pylist()
 

@@ -64,7 +64,7 @@ def write_project(case: Case) -> None:
         predictions_B = write_checkpoint(CHECKPOINTS[1], setup, images_BCHW).argmax(1).numpy()
         n_correct = (predictions_B == labels_B).sum()
 
-    lines = ["path,class_name,left,top,right,bottom"]
+    lines = ["path,left,top,right,bottom"]
     for number, ((image, box), label) in enumerate(zip(drawn, labels_B, strict=True)):
         path = f"{CLASSES[label]}/{number:02}.png"
         shifted = tuple(edge + case.scale for edge in box)  # A mask must differ from its box.
@@ -77,7 +77,7 @@ def write_project(case: Case) -> None:
         for folder, content in files.items():
             Path(folder, path).parent.mkdir(parents=True, exist_ok=True)
             content.save(Path(folder, path))
-        lines.append(",".join([path, CLASSES[label], *map(str, box)]))
+        lines.append(",".join([path, *map(str, box)]))
     Path("boxes.csv").write_text("\n".join(lines) + "\n")
 
     confidence_B = logits_BL.softmax(1).amax(1).sort().values

@@ -12,7 +12,7 @@ import torch
 from pixel_quorum.core.storage import open_rows
 from pixel_quorum.curves.rows import CURVES
 from tests.support import pets
-from tests.support.commands import run_job_inline
+from tests.support.commands import STATEMENTS, run_job_inline
 from tests.support.files import encode, write_tar
 
 pytestmark = pytest.mark.thorough
@@ -38,7 +38,7 @@ def save_corruptions(tmp_path, monkeypatch):
 def start(*arguments, job="run", out=("out=runs/val",)):
     """Run a command, and return the predictions of each data set's current rows."""
     settings = ("model.weights=pets.pth", "methods=[random_0]", *out)
-    assert run_job_inline(job, *arguments, *pets.SETTINGS, *settings) == 0
+    assert run_job_inline(job, *arguments, *pets.SETTINGS, *STATEMENTS, *settings) == 0
     predictions = {}
     for row in open_rows("runs/val", CURVES, "current").read(objective="insertion").to_pylist():
         predictions.setdefault(row["dataset"], []).append(row["prediction"])

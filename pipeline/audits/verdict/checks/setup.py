@@ -2,7 +2,6 @@
 
 import shlex
 
-from ....preflight.label_check import TIME_LIMIT_WARNING
 from ..audit_setup import AuditSetup
 from ..audited_data import FOLD_WARNING, TRAINING_WARNING
 from ..measurements import Measurements
@@ -25,8 +24,7 @@ class Setup(Check):
             title = "several splits could be the held-out images"
             problems.append(Problem(severity="note", title=title, text=choice))
         details = [Statement(text) for text in (*setup.readings, choice) if text]
-        is_failed = any(not text.startswith(TIME_LIMIT_WARNING) for text in setup.warnings)
-        reason = "" if is_failed else next(iter(setup.warnings), "") or _explain_gap(verdict)
+        reason = "" if setup.warnings else _explain_gap(verdict)
         return CheckResult(problems=problems, reason=reason, details=details)
 
 

@@ -7,14 +7,17 @@ from pathlib import Path
 
 from ....errors import UsageError
 from ...classes.label_sets import parse_literal
+from ...classes.labels import BOOLEAN_NAMES
 from ...folders.path_matching import find_split_in_path
 from ...parsing.number_parsing import (
     detect_decimal_mark,
     is_missing_value,
+    is_number,
     parse_integer,
     parse_number,
 )
 from ...parsing.strings import normalize_name
+from ..column_names import ask_for_column
 from ..lines import (
     EXPECTED_UNAMBIGUOUS_NUMBERS,
     UNAMBIGUOUS_NUMBERS_ADVICE,
@@ -22,7 +25,7 @@ from ..lines import (
 )
 from ..list_tables import read_list_table
 from ..table import SourceTable
-from .coordinates import UNNAMED_FORMATS, BoxConvention, convert_to_corners
+from .coordinates import UNNAMED_FORMATS, BoxConvention, UnclearBoxesError, convert_to_corners
 from .objects import OBJECT_COLUMNS, SIZE_COLUMNS, add_objects
 from .records import BoxClass, BoxSet, ImageBoxes, parse_image_size
 
@@ -39,6 +42,12 @@ _FORMATS_BY_COLUMNS = {
     **{("x", "y", *extent): ("xywh", "cxcywh") for extent in _EXTENTS},
 }
 """The normalised names of four box columns, with the formats that they allow."""
+_CLASS_WORDS = re.compile("label|class|categor|species")
+NO_BOX_CLASS = "none"
+NIH_BOX_COLUMNS = {"Finding Label", "Bbox x", "Bbox y", "Bbox w", "Bbox h"}
+"""In the NIH's list of boxes, x and y are the upper left corner."""
+NIH_SPELLINGS = {"Infiltrate": "Infiltration"}
+"""Its list of labels has another name for one class."""
 
 
 @dataclass(frozen=True)
@@ -86,6 +95,43 @@ class BoxColumns:
         box_set.images = list(image_by_path.values())
         return box_set
 
+    def build_class_reader(self, convention: BoxConvention) -> Callable[[list[str]], BoxClass]:
+        """Return the function that gives the class of a row's boxes, or raise UnclearBoxesError."""
+        name = convention.box_class or self._choose_class_column(convention.group)
+        if name == NO_BOX_CLASS:
+            return lambda fields: None
+        if name not in self.table.header:
+            raise UsageError(
+                f"{convention.group}.box_class={name}: {self.table.path} has no such column. Use "
+                f"{NO_BOX_CLASS}, or one of: {', '.join(filter(None, self.table.header))}."
+            )
+        column = self.table.header.index(name)
+        spellings = NIH_SPELLINGS if NIH_BOX_COLUMNS.issubset(self.table.header) else {}
+        return lambda fields: _parse_class(spellings.get(fields[column], fields[column]))
+
+    def _choose_class_column(self, group: str) -> str:
+        """Return the column of the classes. Without a usual name, any column of words may be it."""
+        table, known = self.table, self.table.known_columns
+        if "class_name" in known:
+            return table.header[known["class_name"]]
+        if len(table.label_choices) == 1:
+            return table.label_choices[0]
+        used = {*self.coordinates, *self.size, known.get("split")}
+        choices = table.label_choices or [
+            name
+            for name, column in table.other_columns.items()
+            if column not in used and _may_hold_classes(name, table.read_column(name))
+        ]
+        if not choices or self._has_own_classes():
+            return NO_BOX_CLASS
+        setting, choices = f"{group}.box_class", [*choices, NO_BOX_CLASS]
+        raise UnclearBoxesError(ask_for_column(setting, table.path, choices, table.header))
+
+    def _has_own_classes(self) -> bool:
+        """Return whether the cells with whole boxes also hold their classes."""
+        images = self.read(lambda fields: None).images if len(self.coordinates) == 1 else []
+        return any(box_class is not None for image in images for box_class in image.classes)
+
     def _parse_size(
         self, line_number: int, fields: list[str], mark: str
     ) -> tuple[float, float] | None:
@@ -129,9 +175,11 @@ class BoxColumns:
 
 
 def find_box_columns(table: SourceTable) -> BoxColumns | None:
-    """Recognise the box columns of a list by their names, which may start with `bbox` or `box`."""
+    """Recognise the box columns of a list by their names, also after a prefix such as `bbox`."""
     plain = {normalize_name(name): column for column, name in enumerate(table.header)}
-    prefixed = {re.sub("^b?box", "", name): i for name, i in plain.items() if "box" in name}
+    prefixed = {
+        re.sub("^(b?box|roi)", "", x): i for x, i in plain.items() if re.search("box|roi", x)
+    }
     choices = [
         ([columns[name] for name in names], formats)
         for columns in (prefixed, plain)
@@ -146,6 +194,8 @@ def find_box_columns(table: SourceTable) -> BoxColumns | None:
     if not choices:
         return None
     coordinates, formats = choices[0]
+    if NIH_BOX_COLUMNS.issubset(table.header):
+        formats = ("xywh",)
     unused = {name: column for name, column in plain.items() if column not in coordinates}
     size_names = next((pair for pair in SIZE_COLUMNS if unused.keys() >= {*pair}), ())
     return BoxColumns(table, coordinates, formats, [unused[name] for name in size_names])
@@ -160,13 +210,17 @@ def read_box_list(path: Path, convention: BoxConvention, encoding: str | None = 
             f"{path} has no box columns, only {', '.join(table.header)}. Name them left, top, "
             "right and bottom, or x, y, width and height."
         )
-    known = table.known_columns
-    class_column = known.get("class_name", known.get("label"))
-    box_set = columns.read(
-        lambda fields: None if class_column is None else _parse_class(fields[class_column])
-    )
+    box_set = columns.read(columns.build_class_reader(convention))
     convert_to_corners(box_set, columns.formats, convention)
     return box_set
+
+
+def _may_hold_classes(name: str, cells: Sequence[str]) -> bool:
+    """Return whether a column holds words, or whole numbers under a name that mentions classes."""
+    filled = {cell for cell in cells if not is_missing_value(cell)}
+    if all(map(is_number, filled)):
+        return bool(_CLASS_WORDS.search(name.lower())) and all(map(str.isdecimal, filled))
+    return not {cell.lower() for cell in filled} <= set(BOOLEAN_NAMES)
 
 
 def _holds_boxes(table: SourceTable, column: int) -> bool:

@@ -1,7 +1,7 @@
 """Settle what the four numbers of a box mean, and convert them to corners."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
@@ -26,24 +26,26 @@ _EDGE_TOLERANCE = 0.02
 
 
 class UnclearBoxesError(UsageError):
-    """The data does not show what its coordinates mean. The images can be used without boxes."""
+    """The data does not show what its boxes mean. The images can be used without boxes."""
 
     fitting_formats: Sequence[str] = ()
 
 
 @dataclass(frozen=True)
 class BoxConvention:
-    """What the user has said about the coordinates. None leaves a question to the data.
+    """What the user has said about the boxes. None leaves a question to the data.
 
     Attributes:
         box_format: A key of `BOX_FORMATS`.
         box_units: One of `BOX_UNITS`.
-        group: The group under which messages name these two settings.
+        group: The group under which messages name these settings.
+        box_class: The column of a list with the class of each box, or `none`.
     """
 
     box_format: str | None = None
     box_units: str | None = None
     group: str = "dataset"
+    box_class: str | None = None
 
     def __post_init__(self):
         for name, choices in (("box_format", BOX_FORMATS), ("box_units", BOX_UNITS)):
@@ -108,7 +110,7 @@ def convert_to_corners(
             else:
                 box_set.left_out.append(LeftOutFile(image.names[0], "a box without an area"))
     box_set.convention = f"{box_format} in {units}"
-    return BoxConvention(box_format, units, convention.group)
+    return replace(convention, box_format=box_format, box_units=units)
 
 
 def _detect_units(numbers_N4: np.ndarray, source: str, group: str) -> str:

@@ -310,6 +310,9 @@ class SampleComparison:
         drawing_rows: dict[str, list[_StoredRow]] = defaultdict(list)
         for row in rows if self.work.draws else ():
             drawing_rows[row.key].append(row)
+        targets = {
+            row.key: row.target for row in rows if self._is_own(row) and row.target is not None
+        }
         members = sorted({name for row in other_rows for name in _list_members(row)})
 
         def read_sample(position: int) -> tuple[str, _CurrentSample]:
@@ -320,7 +323,7 @@ class SampleComparison:
             def read_and_check_draws() -> Sample:
                 sample = self.work.read_sample(ref)
                 for key, fingerprint in self.work.fingerprints.items():
-                    own = self.work.add_result_inputs(sample, key)
+                    own = self.work.add_result_inputs(sample, key, targets.get(ref.key))
                     by_result[fingerprint] = replace(own, encoded=b"", members={})
                 for row in drawing_rows.get(ref.key, ()):
                     if row.content and row.target is not None:

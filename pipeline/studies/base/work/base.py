@@ -378,7 +378,11 @@ class Work:
         Raises:
             ValueError: If the sample cannot be read.
         """
-        sample = replace(self.data.read(ref, *members), class_names=self.classes.names)
+        sample = replace(
+            self.data.read(ref, *members),
+            class_names=self.classes.names,
+            has_class_target=self.answer is None,
+        )
         if self.classes.model_indices is not None:
             sample = remap_sample_label(sample, self.classes.model_indices)
         if "json" in sample.members and self.answer is None and self._renumbers_labels:
@@ -386,8 +390,11 @@ class Work:
             sample = replace(sample, members={**sample.members, "json": record})
         return sample
 
-    def add_result_inputs(self, sample: Sample, key: str) -> Sample:
-        """Add to a sample's `content` what only one result reads, such as its metric's boxes."""
+    def add_result_inputs(self, sample: Sample, key: str, target: int | None = None) -> Sample:
+        """Add to a sample's `content` what only one result reads, such as its metric's boxes.
+
+        `target` is the explained class, once it is known.
+        """
         return sample
 
     def _add_annotation_inputs(self, sample: Sample, members: Sequence[str]) -> Sample:

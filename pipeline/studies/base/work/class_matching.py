@@ -214,6 +214,8 @@ def describe_surplus_classes(data: Shards, model: Model) -> str:
 
 def describe_renamed_classes(data: Shards) -> str:
     """Say how the data's classes are read, if only their order relates them to `class_names`."""
+    if data.names_by_own_name:
+        return ""
     own_names, names = data.list_unmatched_names(), read_dataset_names(data)
     matches = match_class_synonyms(own_names, names)
     pairs = [

@@ -18,6 +18,7 @@ from ....attribution.methods.base import MethodTraits, get_explained_output
 from ....attribution.methods.function import FunctionMethod, MethodObject
 from ....attribution.methods.user_calls import describe_function_outputs, describe_single_logit
 from ....attribution.metrics import Metric
+from ....attribution.metrics.boxes import Boxes
 from ....attribution.metrics.full_heatmaps import has_pooled_heatmap, needs_full_heatmap
 from ....attribution.metrics.function import FunctionMetric
 from ....attribution.metrics.player_maps import reads_gain_map
@@ -106,6 +107,14 @@ def has_interpreted_boxes(sample: Sample, field: str) -> bool:
         return bool(is_described) or are_fractions(numbers)
     except KeyError, TypeError, ValueError, AttributeError, RecursionError:
         return False
+
+
+def mark_other_boxes(metric: Metric, sample: Sample, target: int | None) -> str:
+    """Return a suffix for `content` if a metric used to score the boxes of other classes."""
+    is_affected = (
+        isinstance(metric, Boxes) and target is not None and metric.may_lack_value(sample, target)
+    )
+    return ".2" if is_affected else ""
 
 
 def reads_logits(component: Any) -> bool:

@@ -9,8 +9,8 @@ from typing import Any
 
 from ....data import get_dataset_fingerprint_settings
 from ....models import Model
-from ....models.colours import remove_palette
 from ....models.logits_adapter import LogitsOf
+from ....models.settings import remove_input_notes
 
 SCHEMA_VERSION = 3
 """A part of every fingerprint. Increase it when a change alters the content of any row."""
@@ -48,6 +48,8 @@ def build_shared_identity(
     ranking = {} if model.ranking == "fp32" else {"ranking": model.ranking}
     # Earlier releases ran such a network in batches, whose images then affected each other.
     batches = {"batches": "single"} if getattr(model.module, "reads_range_of_batch", False) else {}
+    # They also hid pixels with black if the network normalises its images itself.
+    zero = {"zero": "inside the network"} if model.inner_zero else {}
     return {
         "schema": SCHEMA_VERSION,
         "weights": model.weights_hash,
@@ -59,6 +61,7 @@ def build_shared_identity(
         "precision": precision,
         **ranking,
         **batches,
+        **zero,
     }
 
 
@@ -69,7 +72,7 @@ def select_model_identity(model_settings: Mapping[str, Any]) -> dict[str, Any]:
         excluded += ("output",)
     return {
         name: OPEN_HEAD_SETTINGS.get(name) if value is None else value
-        for name, value in remove_palette(model_settings).items()
+        for name, value in remove_input_notes(model_settings).items()
         if name not in excluded and (name, value) not in LATER_DEFAULTS
     }
 

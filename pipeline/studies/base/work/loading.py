@@ -19,8 +19,10 @@ from ....errors import UsageError
 from ....inference.fast_copies import FAST_PRECISIONS, attach_fast_copy
 from ....inference.players.model_input import read_model_input
 from ....models import Model
-from ....models.colours import COLOURS_KEY, remove_palette
+from ....models.colours import COLOURS_KEY
 from ....models.recorded_options import log_once
+from ....models.settings import remove_input_notes
+from ....models.sources import choose_release
 from ....models.weight_files.remote_files import localise_model_files
 from ....models.weight_files.weights import split_source
 from .class_level import fit_class_level, fit_label_column
@@ -46,7 +48,7 @@ class MatchedDataset(NamedTuple):
 def build_model_loader(settings: Mapping[str, Any]) -> Any:
     """Build the loader of the setting `model`, after fetching any files that are given as URLs."""
     return build_from_settings(
-        {**settings, "model": localise_model_files(remove_palette(settings["model"]))}, "model"
+        {**settings, "model": localise_model_files(remove_input_notes(settings["model"]))}, "model"
     )
 
 
@@ -71,7 +73,8 @@ def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
         model = build_model_loader(settings).load(
             device, "fp32" if is_mixed else precision, plugins
         )
-    if (palette := (settings["model"].get("preprocessing") or {}).get(COLOURS_KEY)) is not None:
+    given = settings["model"].get("preprocessing") or {}
+    if (palette := given.get(COLOURS_KEY)) is not None:
         model = replace(model, palette=palette)
     # Build these now, so that invalid preprocessing fails once and not for every image.
     _ = model.transform, model.colours
@@ -82,6 +85,7 @@ def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
             reference.check(build_model_loader(settings).load("cpu", "fp32", plugins))
         reference.check(model)
         model.sources.update(reference.sources)
+    model.sources.update(choose_release(model.sources, given))
     return model.with_mixed_precision() if is_mixed else model
 
 
@@ -144,12 +148,21 @@ def match_dataset(
         model = inherit_class_names(model, settings.get(INHERITED_NAMES_KEY))
         data = fit_class_level(data, model, needs_labels=settings.get("target") == "label")
         data = fit_label_column(data, model)
+        model = _rename_folder_classes(data, model)
         model = _prefer_given_class_names(data, model, settings["model"].get("weights"))
     classes = match_classes(data, model, explains_classes=not settings.get("answer"))
     if model.class_names and classes.model_indices is None:
         # The samples may give their labels as the model's class names instead of as indices.
         data = data.with_model_class_names(classes.names)
     return data, model, classes
+
+
+def _rename_folder_classes(data: Shards, model: Model) -> Model:
+    """Rename a model's classes as the dataset renames its folders, if it has their names."""
+    renamed = data.names_by_own_name
+    if not model.class_names or not renamed.keys() >= set(model.class_names):
+        return model
+    return replace(model, class_names=[renamed[name] for name in model.class_names])
 
 
 def _prefer_given_class_names(data: Shards, model: Model, weights: str | None) -> Model:

@@ -11,6 +11,7 @@ from ....data import SampleRef
 from ....data.listings import SELECTION_SETTINGS
 from ....data.members import read_sample_members
 from ....data.shards import Shards
+from ....data.unpacked import Images
 from ....errors import UsageError
 
 MAX_SEARCHED_SHARDS = 4
@@ -42,10 +43,11 @@ def check_samples_have_labels(data: Shards, refs: Iterable[SampleRef]) -> None:
     shards = whole.sample_labels(MAX_SEARCHED_SHARDS, np.random.default_rng(0))
     if any((labels >= 0).any() for _, _, labels in shards):
         return
+    hint = data.suggest_labels() if isinstance(data, Images) else ""
     raise UsageError(
         f"dataset.label={data.label}: The first {len(readable_refs)} samples have no label there "
         f"({detail}). Set dataset.label to 'cls' or 'json.<field>' to match the samples, or to "
-        "the label column of a list."
+        f"the label column of a list. {hint}".rstrip()
     )
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from ....attribution.methods.base import get_explained_output
 from ....attribution.methods.feature_layer import list_read_layers
-from ....core.facts import INPUT_CONFIRMED_KEY, Fact, confirm_input, encode_facts
+from ....core.facts import UNUSED_DEFAULTS_KEY, Fact, encode_facts, mark_unused_defaults
 from ....data.classes.class_matching import load_imagenet_spellings
 from ....errors import UsageError
 from ..result import describe_results, group_by_scoring
@@ -42,7 +42,7 @@ def build_provenance(
         "preprocessing": _to_json_types(work.model.preprocessing),
         "recorded_kwargs": _to_json_types(work.model.recorded_kwargs),
         "model_facts": encode_facts(
-            confirm_input(facts) if settings.get(INPUT_CONFIRMED_KEY) else facts
+            mark_unused_defaults(facts) if settings.get(UNUSED_DEFAULTS_KEY) else facts
         ),
         "versions": versions,
         "working_directory": os.getcwd(),

@@ -1,9 +1,7 @@
-"""Decide what a set-up only guesses, and whether a sample of labelled images supports the guess.
+"""Doubt the labels, the colours or the weights of a set-up, given a sample of labelled images.
 
 A function that doubts a fact returns the reason with the setting that decides it, or else no text.
 """
-
-from collections.abc import Collection
 
 import numpy as np
 import torch
@@ -11,13 +9,12 @@ import torch
 from ..analysis.statistics.label_fit import MATCHING_ADVICE
 from ..core.facts import OWN_TRANSFORM
 from ..data.classes.labels import group_similar_names
-from ..models import Model
-from ..models.own_preprocessing import IMAGENET_DEFAULTS
-from ..models.settings import advise_on_keys
-from ..models.transformers_utils import NO_PROCESSOR
+from ..models.sources import CHOSEN_RELEASE
+from ..models.untrained_head import has_initial_weights, has_trained_norms
 from ..studies.base.work.class_matching import describe_surplus_classes, read_dataset_names
 from .classified_sample import ClassifiedSample
 from .label_agreement import (
+    GOOD_ACCURACY,
     IMAGES_PER_STEP,
     MIN_IMAGES,
     Alternative,
@@ -25,18 +22,16 @@ from .label_agreement import (
     is_at_chance,
     is_undecided,
 )
-from .preprocessing import Variant, list_sizes, list_variants
+from .preprocessing import list_variants
 from .significance import compute_sign_flip_p_value
 
-BASELESS_SOURCES = (IMAGENET_DEFAULTS, NO_PROCESSOR)
-"""Nothing links these values to the network. Those of its architecture's release may be assumed."""
-DECISIVE_KEYS = ("input_size", "mean", "std")
-"""These must be known. A crop or an interpolation stands unless another one is far better."""
-MIN_LEAD = 3
-"""A baseless guess must get this many more images right than each of its rivals."""
 COLOUR_SIGNIFICANCE_LEVEL = 0.01
 MAX_SURPLUS_SHARE = 0.05
 """A few labels beyond the last output are mistakes of single images, which get failed rows."""
+LOADING_ADVICE = (
+    "that the trained weights are loaded: load_state_dict(strict=False) skips those whose names "
+    "differ."
+)
 
 
 def is_order_guessed(sample: ClassifiedSample) -> bool:
@@ -90,56 +85,6 @@ def doubt_order(
     )
 
 
-def list_open_keys(model: Model, sample: ClassifiedSample | None = None) -> list[str]:
-    """Return the baseless keys of the preprocessing that have a rival which is about as good.
-
-    The sample must be at its first step. Without labelled images, every rival is as good.
-    """
-    keys = [key for key in DECISIVE_KEYS if model.sources.get(key) in BASELESS_SOURCES]
-    if not keys:
-        return []
-
-    def is_beaten(variant: Variant) -> bool:
-        if sample is None or len(sample) < MIN_IMAGES or sample.is_out_of_time:
-            return False
-        return sample.mark_correct().sum() >= sample.mark_correct(variant).sum() + MIN_LEAD
-
-    variants = [
-        *list_variants(model.preprocessing),
-        *list_sizes(model, sample.image_hw if sample else None),
-    ]
-    rivals = [x for x in variants if x.changes.keys() & keys and not x.is_similar]
-    return [key for key in keys if not all(is_beaten(x) for x in rivals if key in x.changes)]
-
-
-def ask_for_input(keys: Collection[str]) -> str:
-    """Ask for some keys of the preprocessing, if there are any."""
-    if not keys:
-        return ""
-    return (
-        "Neither your settings nor the model state how its images were prepared in training, and "
-        f"no labelled images decide it. To state that, {advise_on_keys(keys)}, or pass `transform` "
-        "in Python. ImageNet's values are [3,224,224] for the size, [0.485,0.456,0.406] for the "
-        "mean and [0.229,0.224,0.225] for the std."
-    )
-
-
-def doubt_input(sample: ClassifiedSample, open_keys: Collection[str]) -> str:
-    """Doubt a baseless guess without support, and any guess under which known labels fail."""
-    model = sample.model
-    if not _is_supported(sample):
-        open_keys = list_open_keys(model)
-    if open_keys:
-        return ask_for_input(open_keys)
-    keys = [key for key in DECISIVE_KEYS if model.is_guessed(key)]
-    if not keys or is_order_guessed(sample) or not _is_refuted(sample):
-        return ""
-    return (
-        f"Only {sample.mark_correct().sum()} of {len(sample)} sampled images are correct under a "
-        f"guessed preprocessing. To state that of the training, {advise_on_keys(keys)}."
-    )
-
-
 def doubt_colours(sample: ClassifiedSample) -> str:
     """Doubt the order of the colours of an accurate model, if the labels lead by more in reverse.
 
@@ -147,14 +92,14 @@ def doubt_colours(sample: ClassifiedSample) -> str:
     sample must be at its first step.
     """
     model = sample.model
-    is_open = model.is_guessed("mean") or model.sources.get("mean") == OWN_TRANSFORM
+    is_open = model.sources.get("mean") in (OWN_TRANSFORM, CHOSEN_RELEASE)
     swaps = [x for x in list_variants(model.preprocessing) if x.name == "BGR"]
     if not (is_open and swaps and len(sample) >= MIN_IMAGES and is_accurate(sample)):
         return ""
     gains: list[float] = []
     for image in range(len(sample)):
         gains.append(sample.measure_lead(image, swaps[0]) - sample.measure_lead(image))
-        if (len(gains) >= MIN_IMAGES and sum(gains) <= 0) or sample.is_out_of_time:
+        if len(gains) >= MIN_IMAGES and sum(gains) <= 0:
             return ""
     if compute_sign_flip_p_value(torch.tensor(gains)) > COLOUR_SIGNIFICANCE_LEVEL:
         return ""
@@ -171,15 +116,26 @@ def doubt_weights(sample: ClassifiedSample) -> str:
         return ""
     return (
         f"Only {sample.mark_correct().sum()} of {len(sample)} sampled images are correct, which is "
-        "no better than chance. Check the class names, and that the trained weights are loaded: "
-        "load_state_dict(strict=False) skips those whose names differ."
+        f"no better than chance. Check the class names, and {LOADING_ADVICE}"
     )
 
 
-def confirms_input(sample: ClassifiedSample) -> bool:
-    """Check whether a sample, for which no better set-up was found, supports its preprocessing."""
-    has_guess = any(map(sample.model.is_guessed, sample.model.preprocessing))
-    return has_guess and not sample.is_out_of_time and is_accurate(sample) and beats_chance(sample)
+def doubt_head(sample: ClassifiedSample) -> str:
+    """Doubt a head that seems never to have been trained, unless it does predict the labels.
+
+    Without enough labels, only a trained body shows that random weights are an oversight.
+    """
+    layer = sample.model.last_layer
+    is_initial = layer is not None and has_initial_weights(layer)
+    if len(sample) < MIN_IMAGES:
+        is_untrained = is_initial and has_trained_norms(sample.model.unmerged_module)
+    elif layer is None:
+        is_untrained = is_undecided(sample.collect_logits()) and is_at_chance(sample)
+    else:  # A random head on good features can beat chance, by being right for a whole class.
+        is_untrained = is_initial and sample.mark_correct().mean() < GOOD_ACCURACY
+    if not is_untrained:
+        return ""
+    return f"The network's last layer seems never to have been trained. Check {LOADING_ADVICE}"
 
 
 def is_accurate(sample: ClassifiedSample) -> bool:
