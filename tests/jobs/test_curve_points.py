@@ -185,5 +185,5 @@ def test_only_a_curve_that_lacks_points_is_called_estimated(outputs):
     sampled = {(x["judge"][:5], x["objective"]) for x in read_rows("short").values() if x["stride"]}
     assert sampled == {("pixel", "insertion")}
     headings = Path("short/tables/results.md").read_text().partition("| method")[2].splitlines()[0]
-    assert headings.count("estim") == 1 and "estim. insertion AUC, pixels" in headings
+    assert headings.count("estim") == 1 and "estimated insertion AUC, pixels" in headings
     assert Path("short/tables/results.csv").read_text().count("estimated deletion") > 1

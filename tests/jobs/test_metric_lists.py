@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import re
 from pathlib import Path
 
 import numpy as np
@@ -63,7 +64,7 @@ def test_each_setting_of_a_metric_has_its_own_column(without_report):
 def test_the_table_of_a_sweep_shows_a_metric_without_a_curve_once():
     paper.run("-m", "methods=[gradcam]", "metrics=[sparseness]", "players.grid=2,4")
     heading = Path("run/tables/sweep.txt").read_text().splitlines()[1]
-    assert heading.split() == ["players.grid", "sparseness", "images"]
+    assert re.split("  +", heading) == ["players.grid", "Grad-CAM: sparseness, patches", "images"]
     assert "deletion sparseness" in Path("run/tables/sweep.csv").read_text()
 
 
