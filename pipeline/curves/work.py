@@ -176,7 +176,7 @@ class CurvesWork(Work):
                 image.samples.update(dict.fromkeys(keys, sample))
         if regions_HW is not None:
             for masking in self._list_own_maskings(requested, known):
-                with suppress(ValueError):  # The rows that need this masking fail on their own.
+                with suppress(Exception):  # The error recurs in the rows that need this masking.
                     self.begin_masking(image, masking)
         return image
 

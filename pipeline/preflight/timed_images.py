@@ -18,4 +18,6 @@ def draw_timed_images(work: Work, n_images: int) -> list[SampleRef]:
 def sample_passes(work: Work, n_images: int) -> PassSample | None:
     """Prepare some images under the work's maskings, or return None if it cannot be timed."""
     forecast = build_forecast(work, work.expected_rows, ())
-    return forecast and forecast.sample_passes(draw_timed_images(work, n_images))
+    if forecast is None:
+        return None
+    return forecast.sample_passes(draw_timed_images(work, n_images))

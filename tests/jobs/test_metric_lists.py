@@ -1,8 +1,8 @@
 """A list of metrics works in every command, in sweeps and in regression checks."""
 
 import json
-import shutil
 import re
+import shutil
 from pathlib import Path
 
 import numpy as np

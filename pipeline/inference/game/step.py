@@ -4,7 +4,7 @@ All pixel maskings share this step. Its batches have a few sizes, because cuDNN 
 and it can be compiled as one graph that serves all of these sizes.
 """
 
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 import torch
 from torch import Tensor
@@ -65,7 +65,7 @@ class CompiledStep:
 
     def __init__(self) -> None:
         self.has_run = False
-        self._stance = "default"
+        self._stance: Literal["default", "eager_on_recompile"] = "default"
         self._step = torch.compile(run_step, fullgraph=True, options=COMPILER_OPTIONS)
         self._convolve = torch.compile(
             convolve_padded, fullgraph=True, dynamic=True, options=COMPILER_OPTIONS

@@ -1,10 +1,11 @@
 """Let the first worker of a large run time its GPU, so that the run can be fitted to the result."""
 
-from ...core.components.options import Settings
+from ...core.components.options import Settings, read_options
 from ...core.system.error_messages import end_sentence
 from ...core.system.terminal import announce_if_slow
 from .errors import ClusterLostError, RunStoppedError
 from .reuse.worklist import Worklist
+from .settings import RunOptions
 from .stopping import StopSignal
 from .workers.first_worker import ask_first_worker
 from .workers.pace import Pace
@@ -41,7 +42,7 @@ class GpuTrials:
     def _ask(
         self, pool: WorkerPool, study: str, settings: Settings, n_forwards: float
     ) -> Pace | None:
-        timeout_s = settings["cluster"]["placement_timeout_s"]
+        timeout_s = read_options(RunOptions, settings).cluster["placement_timeout_s"]
         try:
             with announce_if_slow("Timing the GPU. A long run also compiles its network ..."):
                 pace = ask_first_worker(

@@ -193,5 +193,6 @@ def test_unsuitable_settings_are_refused_before_the_first_image(tmp_path):
     save_image(tmp_path / "image.png", {})
     with pytest.raises(UsageError, match="not a supported plain Vision Transformer"):
         build_work(tmp_path, "masking=token_drop")
+    without_grid = [x for x in SETTINGS if not x.startswith("players.grid=")]
     with pytest.raises(UsageError, match="derived from a heatmap"):
-        build_work(tmp_path, "players=saliency_groups", model=SETTINGS[:-1])
+        build_work(tmp_path, "players=saliency_groups", model=without_grid)

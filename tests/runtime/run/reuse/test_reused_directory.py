@@ -189,6 +189,8 @@ def read_answer(capsys) -> str:
     ]
 
 
+EVERY_BOX = ("metrics=[energy]", "metrics.energy.classes=all")
+"""Otherwise a misclassified image has no value, so a change of its box would not show."""
 CHOICES = {
     "model": [(), ("model.kwargs.num_classes=5",), ("model.label=renamed",)],
     "players": [
@@ -199,7 +201,7 @@ CHOICES = {
     "split": [(), ("dataset.split=val",)],
     "target": [(), ("target=label",)],
     "names": [(), ("dataset.class_names=names.txt",)],
-    "metric": [(), ("metrics=[energy]",)],
+    "metric": [(), EVERY_BOX],
 }
 
 
@@ -235,8 +237,8 @@ def test_reused_directory_gives_same_results_as_new_directory(form, seed, capsys
 @pytest.mark.parametrize(
     ("form", "overrides", "change"),
     [
-        ("list", ["metrics=[energy]"], {"box_left": 18}),
-        ("tars", ["metrics=[energy]"], {"box_left": 18}),
+        ("list", list(EVERY_BOX), {"box_left": 18}),
+        ("tars", list(EVERY_BOX), {"box_left": 18}),
         ("list", list(CHOICES["players"][2]), {"mask_column": 5}),
     ],
 )
