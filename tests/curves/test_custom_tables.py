@@ -127,6 +127,7 @@ def test_a_grid_is_in_numerical_order_has_one_best_value_and_includes_a_later_ru
         [str(n), *(means.get((n, keep), "-") for keep in (0.25, 0.5))] for n in (32, 64, 128)
     ]
     assert table.markdown.count(f"**{means[32, 0.5]}") == table.latex.count("textbf") == 1
+    assert "has no stored result" in table.latex and "too few" not in table.latex
 
     added = {
         x["method"]: x["value/forwards=64, keep=0.5"]
@@ -135,6 +136,15 @@ def test_a_grid_is_in_numerical_order_has_one_best_value_and_includes_a_later_ru
     assert f"{added['rise']:.3f}" == means[64, 0.5] and added["gradcam"] == pytest.approx(
         0.55, abs=0.01
     )
+
+
+def test_a_subset_of_a_few_images_is_called_too_small(monkeypatch):
+    monkeypatch.setitem(globals(), "N_WRONG", 4)
+    write_result("x", 0.6)
+    write_result("y", 0.3)
+    table = write_table("run", "t", columns="subset", select={"subset": ["all", "wrong"]})
+    assert "Fewer than 6 images are too few for a conclusion." in table.latex
+    assert "no stored result" not in table.latex
 
 
 def test_leaving_out_rivals_changes_no_verdict():

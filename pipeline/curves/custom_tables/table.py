@@ -6,6 +6,7 @@ from itertools import product
 
 from ...analysis.report.score_tables import Label, Layout, MarkedValue, Score, ScoreTable
 from ...analysis.report.tables import Record, Table, explain_radius, format_count_range
+from ...analysis.statistics.intervals import get_min_sample_size
 from ...core.components import suggest_names
 from ...core.system.counts import join_words
 from ...errors import UsageError
@@ -242,7 +243,9 @@ def _describe_scores(table: ScoreTable[StoredScore]) -> Iterator[str]:
     if any(cell.n_failed or cell.n_left_out for score in means for cell in score.cells):
         yield "An image on which any method has no result is left out for all methods."
     if len(means) < len(table.scores):
-        yield "Forward passes and seconds are per image, and do not include the scoring."
+        yield "The costs are per image, and do not include the scoring."
+    if len(table.cells) < len(table.rows) * len(table.columns):
+        yield "A cell with - has no stored result, and takes part in no comparison."
 
 
 def _describe_tests(
@@ -256,6 +259,9 @@ def _describe_tests(
     if marked:
         count = format_count_range([len(column.scored_cells) for column in marked])
         yield f"The paired tests are corrected for the {count} methods that were evaluated alike."
+        minimum = get_min_sample_size(table.scores[0].aggregate.confidence)
+        if any(score.cells[0].n < minimum for score in table.scores if score.column in marked):
+            yield f"Fewer than {minimum} images are too few for a conclusion."
     if any(score.labels["method"] == CONTROLS_LABEL for score in table.scores):
         yield CONTROLS_NOTE
     if any(score.value.value.startswith("(") for score in table.scores):

@@ -611,6 +611,7 @@ def test_patch_of_the_caller_is_refused_until_the_function_applies_it(monkeypatc
         settings = [
             *paper.pets.SETTINGS[2:],
             *OWN_NETWORK,
+            "model.output=softmax",
             "tracking=disabled",
             "metrics=[regions]",
         ]
