@@ -29,7 +29,7 @@ def describe_other_normalisation(model: Model, used: Mapping[str, Any]) -> str:
     network = model.unmerged_module
     is_torchvision = type(network).__module__.startswith("torchvision")
     config = getattr(network, "pretrained_cfg", IMAGENET_NORMALISATION if is_torchvision else None)
-    if not config or len(used["mean"]) != len(config["mean"]):
+    if not config or len(used["mean"]) != len(config.get("mean", ())):
         return ""
     released = {key: list(config[key]) for key in ("mean", "std")}
     if Variant("release", used, released).is_similar or not has_released_imagenet_head(network):

@@ -303,7 +303,7 @@ def test_explain_accepts_clip_module_with_prompt(package, models, open_model, hu
     loaded = Clip(**models[package][0], classes=None).load()
     for options in ({"prompt": "a cat"}, {"answer": Similarity(text="a cat")}):
         result = explain(module, image, grid=2, **options)
-        expected = explain(loaded, image, grid=2, **options)
+        expected = explain(loaded, image, grid=2, transform=loaded.transform, **options)
         assert (
             result.answer_details
             == expected.answer_details

@@ -85,7 +85,7 @@ def describe_failure(seed: int) -> str:
         return f"{description}: explained"
     if not in_a_run and modes != [part.training for part in module.modules()]:
         return f"{description}: another mode"
-    fill = 0.0 if in_a_run or module.input_step == "as it is" else 0.4
+    fill = 0.0 if module.input_step == "as it is" else 0.4
     if ("(the mean colour)" if fill else "(black)") not in result.statement:
         return f"{description}: stated {result.statement}"
     expected = compute_reference_auc(reference.eval(), x_CHW, result, fill)

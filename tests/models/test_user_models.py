@@ -116,6 +116,7 @@ def test_greyscale_checkpoint_is_evaluated_on_windowed_scans(folder, shared_ray)
             "dataset.window": "[1000,500]",
         },
         {"model.name": "test_efficientnet", "model.weights": str(folder / "mine.pth")},
+        {"model.preprocessing": "release", "model.output": "softmax"},
         {"model.kwargs.num_classes": "2", "players.grid": "2", "methods": "[moxi_insertion]"},
     )
     assert len(rows) == 2 and {row["target"] for row in rows} <= {0, 1}

@@ -124,6 +124,7 @@ COMMAND_READERS = (
     "pipeline/runtime/verification/expectations.py",
     # These show it.
     *("pipeline/analysis/report/provenance.py", "pipeline/runtime/tracking/"),
+    "pipeline/curves/analysis/setting_values.py",
 )
 
 
