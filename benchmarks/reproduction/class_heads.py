@@ -15,13 +15,13 @@ from safetensors.torch import save
 from torch import Tensor, nn
 
 from benchmarks.reproduction.images import SEED, shuffle_samples
-from pixel_quorum.core.components import build_component
 from pixel_quorum.core.system.files import write_atomically
 from pixel_quorum.curves.build import build
 from pixel_quorum.curves.work import CurvesWork
 from pixel_quorum.errors import UsageError
 from pixel_quorum.jobs import run as main_job
 from pixel_quorum.jobs.training.prototypes import compute_prototypes
+from pixel_quorum.studies.base.work.loading import build_model_loader
 
 IMAGENETTE_CLASSES = (0, 217, 482, 491, 497, 566, 569, 571, 574, 701)
 N_IMAGENET_CLASSES = 1000
@@ -68,7 +68,7 @@ def write_checkpoint(
     arguments = ["dataset=imagenet", "methods=[random_0]", *backbone, *data_overrides]
     settings = main_job.main.settings(arguments)
     features = _encode_last_images(build(settings), choose_classes(n_classes))
-    network: Any = build_component(settings["model"]).load_network()
+    network: Any = build_model_loader(settings).load_network()
     fit_head(network.get_classifier(), features)
     path.parent.mkdir(parents=True, exist_ok=True)
     write_atomically(str(path), save(network.state_dict()))

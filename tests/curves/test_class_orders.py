@@ -53,7 +53,7 @@ def test_a_sweep_finds_that_two_class_orders_predict_alike(two_orders):
 
 @pytest.mark.thorough
 def test_another_class_order_is_no_drift_and_scores_no_stored_orders(two_orders):
-    command = ("run", "report=false", "pets/cat", *SETTINGS)
+    command = ("run", "report=false", "pets/cat", *SETTINGS, "model.output=softmax")
     for name in "ab":
         run_job_inline(*command, f"model.weights={name}.pth", f"out={name}")
     matched = match_rows(RunDir("a", CURVES), RunDir("b", CURVES), across=["model"])

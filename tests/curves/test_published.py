@@ -20,6 +20,7 @@ from pixel_quorum.jobs import run as main_job
 from pixel_quorum.runtime.config import CONF_DIR
 from pixel_quorum.runtime.config.error_messages import read_experiment_jobs
 from pixel_quorum.studies.base import build_work, registry
+from pixel_quorum.studies.base.work.loading import build_model_loader
 from tests.support import paper
 from tests.support.commands import run_job_inline
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
@@ -234,7 +235,7 @@ def test_experiments_prepare_an_image_as_the_authors_do(
     np.save("prototypes.npy", rng.normal(size=(3, 8)).astype(np.float32))
     rgb_HWC = rng.integers(0, 256, (375, 500, 3), np.uint8)
     settings = main_job.main.settings([f"experiment={experiment}", *model])
-    input_CHW = build_component(settings["model"]).load().transform(Image.fromarray(rgb_HWC))
+    input_CHW = build_model_loader(settings).load().transform(Image.fromarray(rgb_HWC))
     mean, std = normalisation
     levels_HWC = 255 * (input_CHW.permute(1, 2, 0).numpy() * std + mean)
     expected_HWC = cv2.resize(rgb_HWC[..., ::-1] if is_bgr else rgb_HWC, (side, side))

@@ -97,13 +97,13 @@ def read_row_values(run: RunDir, options: AggregationOptions) -> RowValues:
         GroupLabels.from_row({**key, "measure": measure, "objective": key["objective"] * has_curve})
         for key, measure, has_curve in zip(keys, measures, have_curves, strict=True)
     ]
-    # An image without a box of the explained class has no value.
-    lacks_box_N = np.isin(measures, list(Boxes.measures))[group_N] & np.isnan(columns["value"])
+    is_null_N = np.asarray(values["value"].is_null())
+    # An image without a box of the explained class has the value NaN.
+    is_nan_N = np.isnan(columns["value"]) & ~is_null_N
+    lacks_box_N = np.isin(measures, list(Boxes.measures))[group_N] & is_nan_N
     has_value_N = stored_rows.ok_N & ~lacks_box_N
     counted_N = mark_counted_rows(table_columns, group_N, stored_rows.image_N, has_value_N)
-    value_N = np.where(
-        np.asarray(values["value"].is_null()), columns[DEFAULT_MEASURE], columns["value"]
-    )
+    value_N = np.where(is_null_N, columns[DEFAULT_MEASURE], columns["value"])
     counts = stored_rows.rows["counts"]
     columns["value"] = pool_values(value_N, counts, np.where(counted_N, group_N, -1))
 

@@ -62,7 +62,7 @@ def test_every_setting_of_aggregate_survives_its_command_line():
         "plugins": ["tests", "torch"],
     }
     defaults = asdict(AggregateConfig())
-    change_no_number = {"out", "shards", "tracking", "display_names", "join", "lock"}
+    change_no_number = {"out", "shards", "tracking", "display_names", "join", "lock", "table"}
     assert defaults.keys() - changed.keys() == change_no_number
     names = {"moxi": 'Ours, "${best}" (2)'}
     arguments = format_arguments(defaults | changed, names)
