@@ -456,7 +456,7 @@ def test_packing_resumes_after_a_kill_and_keeps_finished_tars(tmp_path):
     root = layouts.write_files(
         tmp_path / "flat", {f"{i:03}.jpg": layouts.make_jpeg(i) for i in range(300)}
     )
-    undisturbed = run_pack(root, "memory://undisturbed", "samples_per_shard=2")
+    undisturbed = run_pack(root, tmp_path / "undisturbed", "samples_per_shard=2")
     out = tmp_path / "out"
     arguments = [f"images={root}", f"out={out}", "samples_per_shard=2", "workers=2"]
     process = subprocess.Popen(
