@@ -52,8 +52,9 @@ def main() -> None:
     options = parser.parse_args()
     n_few, n_many = options.images
     for checkout in [ROOT, *(path.resolve() for path in options.checkouts)]:
-        few_s, many_s = (
-            measure_cpu_seconds(checkout, options.data.resolve(), n) for n in (n_few, n_many)
+        # The first run compiles the checkout's modules, and indexes the tars.
+        _, few_s, many_s = (
+            measure_cpu_seconds(checkout, options.data.resolve(), n) for n in (1, n_few, n_many)
         )
         print(f"{checkout}: {1000 * (many_s - few_s) / (n_many - n_few):.0f} ms for an image")
 
