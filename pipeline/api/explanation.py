@@ -92,7 +92,8 @@ def explain(
             unless the module has a timm configuration or a saved image processor. For a
             vision-language model or CLIP, pass the processor here if it cannot be loaded from the
             model's directory or repository.
-        output: The meaning of the model's output. None detects it.
+        output: The meaning of the model's output. None detects it, and raises `UsageError` for
+            your own trained weights if they return logits that may be independent.
 
             - `"softmax"`: Logits or probabilities of classes that exclude each other.
             - `"sigmoid"`: Logits or probabilities of independent labels. With a single label,
@@ -127,7 +128,8 @@ def explain(
 
         Explain a chosen class of your own module with Grad-CAM:
 
-        >>> result = explain(module, "images/", target=3, method="gradcam", transform=preprocess)
+        >>> result = explain(module, "images/", target=3, method="gradcam", transform=preprocess,
+        ...                  output="softmax")
         >>> result.heatmaps_BHW.shape
         (8, 224, 224)
 

@@ -39,6 +39,7 @@ from .caller_warnings import warn_caller
 from .images import InputImage
 from .module_files import find_config_source
 from .modules import adapt_module, find_default_transform, get_module_class_names
+from .own_weights import require_output_kind, require_preprocessing, require_trained_head
 from .palettes import measure_palette, recognise_palette
 from .presets import build_model_component
 from .tensor_transforms import are_unit_pixels
@@ -123,7 +124,10 @@ def prepare_model_and_stream(
         except UsageError:
             raise rgb_error from None
     if transform is None and _has_pil_image(first_images):
-        _require_preprocessing(prepared_model)
+        require_preprocessing(prepared_model)
+    require_trained_head(prepared_model)
+    if output is None:
+        require_output_kind(prepared_model, model)
     _check_released_normalisation(prepared_model, first_images, transform, tensors)
     if transform is None and "interpolation" in prepared_model.preprocessing:
         transform = prepared_model.transform
@@ -316,16 +320,6 @@ def _has_pil_image(images: Sequence[InputImage]) -> bool:
 def _transform_as_grey(transform: Transform, image: Any) -> Any:
     """Apply a transform, after converting a PIL image to a single grey channel."""
     return transform(image.convert("L") if isinstance(image, Image.Image) else image)
-
-
-def _require_preprocessing(model: Model) -> None:
-    """Refuse to prepare images by a guess, as the commands do."""
-    if model.list_unstated_keys():
-        raise UsageError(
-            "model: These weights are no release, and do not record how their images were "
-            "prepared. Pass transform=<the function from a PIL image to a tensor that you used for "
-            "validation in training>."
-        )
 
 
 def _check_input_size(tensors: Sequence[Tensor], input_size: Sequence[int]) -> None:

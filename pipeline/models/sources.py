@@ -54,6 +54,11 @@ def has_release(source: Source) -> bool:
     return source.kind == "assumed" and source not in without_release
 
 
+def has_own_head(sources: Sources) -> bool:
+    """Check whether a loader has found outputs that were trained, and not built from prototypes."""
+    return sources.get(OUTPUT_KEY) not in (None, PROTOTYPE_OUTPUT)
+
+
 def choose_release(sources: Sources, given: Mapping[str, Any]) -> dict[str, Source]:
     """Return the sources that change if `model.preprocessing` chooses the release."""
     keys = sources.keys() & PREPROCESSING_KEYS if given.get(RELEASE_CHOICE) else ()

@@ -32,6 +32,9 @@ LOADING_ADVICE = (
     "that the trained weights are loaded: load_state_dict(strict=False) skips those whose names "
     "differ."
 )
+UNTRAINED_HEAD = (
+    f"The network's last layer seems never to have been trained. Check {LOADING_ADVICE}"
+)
 
 
 def is_order_guessed(sample: ClassifiedSample) -> bool:
@@ -133,9 +136,7 @@ def doubt_head(sample: ClassifiedSample) -> str:
         is_untrained = is_undecided(sample.collect_logits()) and is_at_chance(sample)
     else:  # A random head on good features can beat chance, by being right for a whole class.
         is_untrained = is_initial and sample.mark_correct().mean() < GOOD_ACCURACY
-    if not is_untrained:
-        return ""
-    return f"The network's last layer seems never to have been trained. Check {LOADING_ADVICE}"
+    return UNTRAINED_HEAD if is_untrained else ""
 
 
 def is_accurate(sample: ClassifiedSample) -> bool:

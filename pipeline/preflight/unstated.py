@@ -21,7 +21,7 @@ from ..errors import UsageError
 from ..models import Model
 from ..models.missing_settings import ask_for_missing
 from ..models.prediction_table import TableModel
-from ..models.sources import OUTPUT_KEY, PROTOTYPE_OUTPUT
+from ..models.sources import has_own_head
 from ..studies.base import load_row_kinds
 from ..studies.base.work import match_dataset
 from .sampling import draw_from_all_classes, survey_classes
@@ -101,5 +101,4 @@ def _is_output_open(settings: Mapping[str, Any], model: Model, data: Shards) -> 
     labels = {*sizes, *range(len(data.own_class_names))}
     indices = {index for label in labels for index in data.list_classes_of(label)}
     outputs = {output for index in indices for output in classes.get_outputs(index)}
-    is_own_head = model.sources.get(OUTPUT_KEY) not in (None, PROTOTYPE_OUTPUT)
-    return is_own_head and len(outputs) <= model.n_classes / 2
+    return has_own_head(model.sources) and len(outputs) <= model.n_classes / 2

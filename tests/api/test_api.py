@@ -60,7 +60,7 @@ def test_show_uses_the_display_of_the_environment(
     monkeypatch.setattr(ImageShow, "_viewers", [] if environment == "headless" else [object()])
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     monkeypatch.setenv("DISPLAY", ":0")
-    result = explain(linear.module, torch.rand(3, 12, 12), grid=2)
+    result = explain(linear.module, torch.rand(3, 12, 12), grid=2, output="softmax")
     assert result.show() is result
     assert (result._repr_png_() is None) == (environment == "notebook")  # It is not drawn twice.
     assert shown.called == (environment == "notebook")

@@ -34,12 +34,19 @@ class Quadrants(nn.Module):
     ],
 )
 def test_describe_states_the_outcome_in_patches(method, target, words):
-    assert words in explain(Quadrants(), WHITE_CHW, target, method, grid=2).describe()
+    result = explain(Quadrants(), WHITE_CHW, target, method, grid=2, output="softmax")
+    assert words in result.describe()
 
 
 def test_steps_of_pixels_are_not_counted_as_patches():
     result = explain(
-        Quadrants(), WHITE_CHW, 0, "moxi_insertion", grid=2, metric=PixelSteps(pixels=16)
+        Quadrants(),
+        WHITE_CHW,
+        0,
+        "moxi_insertion",
+        grid=2,
+        metric=PixelSteps(pixels=16),
+        output="softmax",
     )
     assert "patch" not in result.describe()
 
@@ -52,5 +59,7 @@ def test_an_image_keeps_its_colours_whatever_the_order_of_the_channels(order):
         return 255 * to_tensor(image)[order] - mean_C11
 
     image = Image.new("RGB", (16, 16), (200, 90, 20))
-    result = explain(Quadrants(), image, method="random_0", grid=2, transform=transform)
+    result = explain(
+        Quadrants(), image, method="random_0", grid=2, transform=transform, output="softmax"
+    )
     assert result.pixels[0][0, 0].tolist() == [200, 90, 20]

@@ -180,10 +180,17 @@ def test_a_standardised_image_has_no_black(tmp_path):
 def test_explain_uses_the_black_of_its_transform():
     network, inputs = build_network(6), []
     network.register_forward_pre_hook(lambda _, args: inputs.extend(args[0].clone()))
-    explain(network, IMAGES[0], transform=add_complement, masking="black", grid=2)
+    explain(network, IMAGES[0], transform=add_complement, masking="black", grid=2, output="softmax")
     assert any(torch.equal(x, add_complement(BLACK)) for x in inputs)
     with pytest.raises(UsageError, match="which values are black"):
-        explain(build_network(3), IMAGES[0], transform=standardise, masking="black", grid=2)
+        explain(
+            build_network(3),
+            IMAGES[0],
+            transform=standardise,
+            masking="black",
+            grid=2,
+            output="softmax",
+        )
 
 
 @pytest.mark.parametrize(
@@ -195,5 +202,12 @@ def test_explain_uses_the_black_of_its_transform():
     ],
 )
 def test_the_statement_names_the_colour_of_zero(transform, colour):
-    result = explain(build_network(3), IMAGES[0], transform=transform, method="random_0", grid=2)
+    result = explain(
+        build_network(3),
+        IMAGES[0],
+        transform=transform,
+        method="random_0",
+        grid=2,
+        output="softmax",
+    )
     assert f"set to 0 after the normalisation ({colour})" in result.statement

@@ -2,6 +2,7 @@
 
 import re
 from argparse import Namespace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -112,6 +113,30 @@ def test_a_module_with_own_weights_needs_its_transform_in_explain():
     network = timm.create_model("test_resnet", num_classes=3)
     with pytest.raises(UsageError, match="Pass transform="):
         pixel_quorum.explain(network, plain.draw_images(1)[0], method="saliency")
+
+
+def test_explain_asks_what_the_logits_of_trained_weights_mean():
+    network, image = plain.build_cnn().eval(), plain.draw_images(1)[0]
+    network[-1] = nn.Linear(32, 3)
+    network[-1].weight.data.normal_()
+    explain = partial(pixel_quorum.explain, network, image, 2, grid=2, transform=plain.TRANSFORM)
+    with pytest.raises(UsageError, match='Pass output="softmax" or output="sigmoid"'):
+        explain()
+    logits_K = network(plain.TRANSFORM(image)[None])[0]
+    for output, expected_K in {
+        "softmax": logits_K.softmax(0),
+        "sigmoid": logits_K.sigmoid(),
+    }.items():
+        probability = explain(output=output).curve[0].probability[-1]
+        assert probability == pytest.approx(expected_K[2].item(), abs=1e-5)
+
+
+def test_explain_refuses_a_new_head_on_a_trained_body():
+    network, image = plain.build_cnn().eval(), plain.draw_images(1)[0]
+    network[1].weight.data.uniform_(0.5, 1.5)
+    network[-1] = nn.Linear(32, 3)
+    with pytest.raises(UsageError, match="never to have been trained"):
+        pixel_quorum.explain(network, image, transform=plain.TRANSFORM, output="softmax")
 
 
 def test_a_given_crop_that_cuts_off_the_objects_is_refused():
