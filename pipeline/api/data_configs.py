@@ -12,7 +12,7 @@ from torch import Tensor
 
 from ..models import ImagePreprocessor
 from ..models.examination import UnreadableInputError
-from ..models.preprocessing import FLOAT_SUFFIX, build_resize_config
+from ..models.preprocessing import FLOAT_SUFFIX, build_resize_config, round_crop_pct
 from ..preflight.preprocessing import NORMALISATIONS
 from ..studies.base.work.reference import MAX_LEVEL_ERROR
 from .transforms import (
@@ -157,12 +157,10 @@ def _list_configs(size: Sequence[int], normalisation: DataConfig) -> Iterator[Da
     for resized, mode, interpolation in product(
         resized_sides, ("center", "squash"), ("bilinear", "bicubic")
     ):
-        # timm rounds the resized side down, so the fraction must not be rounded up.
-        crop_pct = np.floor(1e6 * side / resized).item() / 1e6
         yield {
             "input_size": tuple(size),
             "interpolation": interpolation,
-            "crop_pct": crop_pct,
+            "crop_pct": round_crop_pct(side, resized),
             "crop_mode": mode,
             **normalisation,
         }

@@ -16,7 +16,7 @@ import torch
 from PIL import Image
 from torch import Tensor, nn
 
-from ..core.facts import OWN_TRANSFORM, TRANSFORM_KEY
+from ..core.facts import GIVEN, OWN_TRANSFORM, TRANSFORM_KEY
 from ..core.system.devices import choose_device
 from ..errors import UsageError
 from ..models import OUTPUT_KINDS, ImagePreprocessor, Model, OutputKind
@@ -29,6 +29,7 @@ from ..models.layers import get_module_device
 from ..models.loading import complete_class_names, unwrap_module
 from ..models.logits_adapter import LogitsOf
 from ..models.saved_program import PROGRAM_PLUGIN, SavedProgram
+from ..models.sources import OUTPUT_KEY
 from ..models.text_models import is_multimodal_processor, wrap_text_model
 from ..models.timm import read_preprocessing
 from ..models.transformers import TransformersModel
@@ -128,6 +129,9 @@ def prepare_model_and_stream(
     require_trained_head(prepared_model)
     if output is None:
         require_output_kind(prepared_model, model)
+    elif prepared_model.sources.get(OUTPUT_KEY) != GIVEN:
+        sources = {**prepared_model.sources, OUTPUT_KEY: GIVEN}
+        prepared_model = replace(prepared_model, sources=sources)
     _check_released_normalisation(prepared_model, first_images, transform, tensors)
     if transform is None and "interpolation" in prepared_model.preprocessing:
         transform = prepared_model.transform

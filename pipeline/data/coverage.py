@@ -38,7 +38,7 @@ def measure_coverage(
     selections = list(data.select_samples_without("slice"))
     n_images = sum(len(positions) for _, positions in selections)
     labels: set[int] = set()
-    if data.label == "cls" or n_images <= MAX_READ_RECORDS:
+    if not source.has_label_sets and (data.label == "cls" or n_images <= MAX_READ_RECORDS):
         labels = {x for own in selections for x in data.read_shard_labels(*own).tolist() if x >= 0}
     if is_open and (read_selection(data).format_settings() or not splits):
         found = data.name_splits(list(_thin_out(selections, n_images)))

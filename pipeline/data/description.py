@@ -28,6 +28,7 @@ class SourceDescription:
         form: What the images are in, such as "a folder" or "the list val.csv".
         n_images: The number of images, if the source declares it, as a manifest does.
         class_source: Where the labels come from, such as "the column breed".
+        has_label_sets: Whether some images have several labels. An index holds only the first.
         splits: The number of images of each split, or None for a split that was not counted.
         box_source: Where the boxes come from, such as "the VOC files in Annotations/".
         left_out: Everything that was found but is not used.
@@ -37,6 +38,7 @@ class SourceDescription:
     form: str = ""
     n_images: int | None = None
     class_source: str = ""
+    has_label_sets: bool = False
     splits: Mapping[str, int | None] = field(default_factory=dict)
     n_boxes: int = 0
     n_images_with_boxes: int = 0

@@ -18,6 +18,7 @@ from .archive_names import expand_pipe, is_pipe
 from .archives.archived_boxes import attach_archived_boxes
 from .archives.archived_folder import ArchivedFolder, find_archived_folder
 from .archives.cache import ArchiveCache
+from .classes.label_sets import OTHER_LABELS_MEMBER
 from .description import SourceDescription
 from .file_types import ANNOTATION_SUFFIXES
 from .folder_form import list_unread_files
@@ -143,6 +144,7 @@ class ShardSource(ShardOptions):
         path = to_local_path(directory) if directory else None
         return replace(
             declared,
+            has_label_sets=any(OTHER_LABELS_MEMBER in index.extensions for index in indexes),
             form=f"{len(urls):,} tar{'s' if len(urls) > 1 else ''}",
             splits=splits,
             box_source="the samples' JSON" if first_boxes else "",

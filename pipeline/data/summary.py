@@ -92,6 +92,10 @@ class _Survey(NamedTuple):
     is_complete: bool
     is_counted: bool
 
+    @property
+    def shows_all_classes(self) -> bool:
+        return self.is_complete and not self.source.has_label_sets
+
     @classmethod
     def take(cls, data: Shards) -> _Survey:
         urls = data.urls()
@@ -160,7 +164,7 @@ def _describe_selection(data: Shards, coverage: Coverage, part: str | None) -> s
 def _count_classes(data: Shards, survey: _Survey) -> int | None:
     """Count the classes of the whole dataset, by its labels if all are known, or else its names."""
     labels = np.concatenate([index.labels for index in survey.indexes])
-    if survey.is_complete and (n_classes := len(np.unique(labels[labels >= 0]))):
+    if survey.shows_all_classes and (n_classes := len(np.unique(labels[labels >= 0]))):
         return n_classes
     if data.class_names == "imagenet":
         return N_IMAGENET_CLASSES
@@ -188,11 +192,11 @@ def _describe_classes(data: Shards, survey: _Survey) -> str:
     origin = source.class_source or f"dataset.label={data.label}"
     n_names = N_IMAGENET_CLASSES if is_imagenet else len(names)
     if data.class_names is not None and n_names:
-        found = f"{len(classes):,} " if is_complete and len(classes) else ""
+        found = f"{len(classes):,} " if survey.shows_all_classes and len(classes) else ""
         text = f"{found}from {origin}, with the {n_names:,} names of {data.class_names}"
     elif names:
         text = f"{len(names):,} from {origin} ({join_examples(filter(None, names))})"
-    elif is_complete and len(classes):
+    elif survey.shows_all_classes and len(classes):
         text = f"{len(classes):,} from {origin} (the numbers {classes[0]} to {classes[-1]})"
     else:
         text = f"from {origin}, without names"

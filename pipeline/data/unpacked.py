@@ -29,6 +29,7 @@ from .listings import shared_listing
 from .locations import to_local_path, translate_storage_errors
 from .members import WholeFile
 from .packers.csv_file import CsvFile
+from .packers.cub import CubFolder, is_cub
 from .packers.entries import Entry, Reader, count_entries
 from .packers.image_files import ImageFiles
 from .packers.inspection import PlannedSample, format_missing_images, inspect_entries
@@ -92,6 +93,8 @@ class Images(Shards):
             return None
         reader, directory = self._reader, self._local_directory
         readers = reader.readers.values() if isinstance(reader, CombinedLists) else [reader]
+        if isinstance(reader, CubFolder):
+            return None
         lists = [os.path.join(x.root, x.file) for x in readers if isinstance(x, CsvFile)]
         return lists + [f"{directory}/{name}" for name in METADATA_FILE_NAMES if directory]
 
@@ -279,6 +282,8 @@ class Images(Shards):
             return self._build_list_reader(directory or "/", name)
         if readers := self._folder_lists[0]:
             return readers[""] if "" in readers else CombinedLists(readers=readers)
+        if self._local_directory and self.class_level is None and is_cub(self._local_directory):
+            return CubFolder(root=self._local_directory)
         files = ImageFiles(
             patterns=self._paths,
             labels=self.labels,

@@ -56,6 +56,11 @@ def check_input_size(preprocessing: Mapping[str, Any], setting: str = "") -> Non
         )
 
 
+def round_crop_pct(crop_side: int, resized_side: int) -> float:
+    """Return a short `crop_pct` that gives `resized_side`, although timm rounds that side down."""
+    return 10**6 * crop_side // resized_side / 10**6
+
+
 def build_resize_config(
     size: Sequence[int], mean: float = 0.0, std: float = 1.0, interpolation: str = "bicubic"
 ) -> dict[str, Any]:

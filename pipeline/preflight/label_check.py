@@ -188,6 +188,8 @@ def _describe_accuracy(sample: ClassifiedSample) -> dict[str, str]:
         return {}
     n_correct = sample.count_predicted_labels()
     counts = f"{n_correct} of {len(sample)} sampled images are correct"
+    if sample.model.output == "sigmoid":
+        counts += ", judged by each label's own sigmoid"
     return {"accuracy": f"{n_correct / len(sample):.3f}; {counts}"}
 
 

@@ -19,7 +19,7 @@ from ..data.named_subjects import ask_for_subjects
 from ..data.shards import Shards
 from ..errors import UsageError
 from ..models import Model
-from ..models.missing_settings import ask_for_missing
+from ..models.missing_settings import ask_for_missing, ask_for_resized_side
 from ..models.prediction_table import TableModel
 from ..models.sources import has_own_head
 from ..studies.base import load_row_kinds
@@ -45,7 +45,7 @@ def require_statements(
     )
     keys = _list_needed_keys(model, data) if is_trained else []
     asks_output = is_trained and has_classes and _is_output_open(settings, model, data)
-    question = ask_for_missing(model, keys, asks_output=asks_output)
+    question = ask_for_missing(model, keys, asks_output=asks_output) or ask_for_resized_side(model)
     output = settings["model"].get("output") or "softmax"
     stored = iter_stored_setups(settings["out"], model, data) if question else ()
     if any((setup.model.get("output") or "softmax") == output for setup in stored):

@@ -101,7 +101,7 @@ def test_python_enlarges_and_scales_as_a_command_does():
 
     cells_Bhw, network, images = torch.stack(compute_cells()), build_network(), torch.stack(INPUTS)
     expected = avg_pool2d(interpolate(cells_Bhw[:, None], 32, mode="bilinear"), 8).flatten(1)
-    arguments = {"grid": 4, "metric": brightest}
+    arguments = {"grid": 4, "metric": brightest, "output": "softmax"}
     results = [
         pixel_quorum.evaluate_heatmaps(cells_Bhw, network, images, **arguments),
         pixel_quorum.explain(network, images, method=lambda *_: cells_Bhw[:1], **arguments),
@@ -114,11 +114,12 @@ def test_python_enlarges_and_scales_as_a_command_does():
 def test_rollout_gets_the_same_scores_as_its_tokens_from_a_function():
     network = plain.build_vit()
     blocks = Rollout(smooth=False)
-    tokens = pixel_quorum.explain(network, INPUTS[0][None], method=blocks, grid=4).scores[0]
+    options = {"grid": 4, "output": "softmax"}
+    tokens = pixel_quorum.explain(network, INPUTS[0][None], method=blocks, **options).scores[0]
     tokens_11hw = torch.as_tensor(tokens).float().view(1, 1, 4, 4)
     expected = avg_pool2d(interpolate(tokens_11hw, 32, mode="bilinear"), 8).flatten().tolist()
     for method in ("rollout", lambda *_: tokens_11hw):
-        result = pixel_quorum.explain(network, INPUTS[0][None], method=method, grid=4)
+        result = pixel_quorum.explain(network, INPUTS[0][None], method=method, **options)
         assert result.scores[0] == pytest.approx(expected, abs=1e-5)
 
 

@@ -9,9 +9,11 @@ import pytest
 from PIL import Image
 
 from pixel_quorum.data.named_subjects import ask_for_subjects
+from pixel_quorum.data.summary import summarize_dataset
 from pixel_quorum.data.unpacked import Images
 from pixel_quorum.errors import UsageError
 from pixel_quorum.studies.base.work.missing_labels import check_samples_have_labels
+from tests.support import layouts
 from tests.support.files import encode
 
 PICTURE = encode(Image.new("RGB", (64, 64)), "PNG")
@@ -48,6 +50,31 @@ def test_the_findings_of_chest_x_rays_are_their_labels():
     )
     data = open_list(header, "a.png,Mass|Edema,2500,2048,0.168,0.168,", "b.png,Mass,9,9,1,1,")
     assert read_labels(data) == {"a": ["Mass", "Edema"], "b": ["Mass"]}
+
+
+def test_a_summary_does_not_count_only_the_first_findings():
+    write({"names.txt": "Edema\nHernia\nMass"})
+    lines = ("Image Index,Finding Labels", "a.png,Mass|Edema", "b.png,Mass")
+    summary = summarize_dataset(open_list(*lines, class_names="names.txt"))
+    assert "classes: from the column Finding Labels, with the 3 names" in summary
+
+
+def test_cub_has_its_splits_and_boxes_and_the_names_of_a_folder():
+    root = str(layouts.write_cub(Path("CUB_200_2011")))
+    as_folder = read_labels(Images(name="x", path=root, class_level=1))
+    assert list(read_labels(Images(name="x", path=root)).items()) == list(as_folder.items())
+    test_images = Images(name="x", path=root, split="test")
+    assert list(read_labels(test_images)) == list(as_folder)[1::2]
+    assert read_record(test_images)["boxes"] == [[2, 2, 22.5, 12]]
+
+
+def test_a_list_of_ids_is_suggested_as_a_selection():
+    write({"images/pie/1.jpg": PICTURE, "images/pie/2.jpg": PICTURE, "test.txt": "pie/2\n"})
+    with pytest.raises(UsageError, match=r"dataset\.keys=\S*test\.txt"):
+        read_labels(Images(name="x", path="test.txt"))
+    assert [ref.key for ref in Images(name="x", path="images", keys="test.txt").index()] == [
+        "pie/2"
+    ]
 
 
 def test_the_boxes_of_chest_x_rays_keep_their_classes():

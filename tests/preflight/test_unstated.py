@@ -49,6 +49,26 @@ def save_tuned(**entries) -> None:
     plain.save_images(Path("photos"), plain.draw_images())
 
 
+@pytest.mark.parametrize(("crop_pct", "resized"), [(0.865, 37), (0.8649, 37), (0.821, 39)])
+def test_a_crop_that_was_rounded_up_is_a_question(crop_pct, resized, capsys):
+    save_tuned()
+    words = (
+        *TUNED,
+        "model.output=softmax",
+        "model.preprocessing={release:true,input_size:[3,32,32]}",
+    )
+    fix = read_fix(ask(*words, f"model.preprocessing.crop_pct={crop_pct}"))
+    run(*words, *fix)
+    assert f"resized to {resized}," in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("crop_pct", [0.8648, 0.875, 0.9, 0.87, 1])
+def test_a_crop_with_one_reading_is_no_question(crop_pct):
+    save_tuned()
+    size = f"model.preprocessing={{release:true,input_size:[3,32,32],crop_pct:{crop_pct}}}"
+    assert run(*TUNED, "model.output=softmax", size)
+
+
 @pytest.mark.parametrize(
     ("size", "keys"),
     [((16, 16), []), ((24, 24), ["interpolation"]), ((32, 16), ["interpolation", "crop_mode"])],

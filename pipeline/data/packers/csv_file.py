@@ -198,17 +198,18 @@ class CsvFile:
             *(self._box_columns.coordinates if self._box_columns else ()),
         }
         columns = {name: i for name, i in table.other_columns.items() if i not in used}
-        if columns:
-            absent = [name for name in OPTIONAL_COLUMNS if name not in table.known_columns]
-            group = self._settings_group
+        if columns and self._labels.columns:
+            logger.info(
+                "%s: These columns are kept as attributes: %s.", table.path, ", ".join(columns)
+            )
+        elif columns:
             logger.info(
                 "%s: These columns are kept as attributes: %s. These known columns are absent: "
-                "%s.%s",
+                "%s. %s",
                 table.path,
                 ", ".join(columns),
-                ", ".join(absent[1:] if self._labels.columns and "label" in absent else absent)
-                or "none",
-                "" if self._labels.columns else f" {advise_on_label_columns(table, group)}",
+                ", ".join(name for name in OPTIONAL_COLUMNS if name not in table.known_columns),
+                advise_on_label_columns(table, self._settings_group),
             )
         if not all(table.header):
             logger.info("%s: The column without a name is left out.", table.path)

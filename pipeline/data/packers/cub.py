@@ -2,10 +2,11 @@
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ...errors import UsageError
+from ..description import SourceDescription
 from ..parsing.number_parsing import parse_integer, parse_number
 from .directories import require_directory
 from .entries import Entry, derive_key
@@ -15,6 +16,10 @@ from .lines import (
     build_choice_parser,
     read_keyed_annotations,
 )
+
+LABEL_FILE = "image_class_labels.txt"
+SPLIT_FILE = "train_test_split.txt"
+BOX_FILE = "bounding_boxes.txt"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -39,15 +44,15 @@ class Cub:
             root / "images.txt", (str,), "<image id> <path below images>"
         )
         labels = read_keyed_annotations(
-            root / "image_class_labels.txt", (parse_integer,), "<image id> <class id>"
+            root / LABEL_FILE, (parse_integer,), "<image id> <class id>"
         )
         splits = read_keyed_annotations(
-            root / "train_test_split.txt",
+            root / SPLIT_FILE,
             (build_choice_parser("0", "1"),),
             "<image id> <1 for train, 0 for test>",
         )
         boxes = None
-        if (box_file := root / "bounding_boxes.txt").exists():
+        if (box_file := root / BOX_FILE).exists():
             expected = "<image id> <x> <y> <width> <height>"
             boxes = read_keyed_annotations(box_file, (parse_number,) * 4, expected)
         class_ids = [int(class_id) for class_id in _read_classes(root).rows]
@@ -72,6 +77,35 @@ class Cub:
         """Return the species in classes.txt, without their numbers and underscores."""
         rows = _read_classes(require_directory(self.root)).rows.values()
         return [re.sub(r"^[0-9]+\.", "", row.values[0]).replace("_", " ") for row in rows]
+
+
+class CubFolder(Cub):
+    """CUB_200_2011 read in place. Its images and classes are named as those of any other folder."""
+
+    @property
+    def has_boxes(self) -> bool:
+        """Whether the copy has its list of boxes."""
+        return Path(self.root, BOX_FILE).exists()
+
+    def entries(self) -> Iterator[Entry]:
+        """Yield the entries in the order of their paths, with keys that start at the root."""
+        for entry in sorted(super().entries(), key=lambda entry: str(entry.image)):
+            yield replace(entry, key=f"images/{entry.key}")
+
+    def class_names(self) -> list[str]:
+        """Return the species as their folders are named."""
+        return [row.values[0] for row in _read_classes(Path(self.root)).rows.values()]
+
+    def describe(self) -> SourceDescription:
+        """Name the files that give the labels and the boxes."""
+        box_source = BOX_FILE if self.has_boxes else ""
+        return SourceDescription(form="a folder", class_source=LABEL_FILE, box_source=box_source)
+
+
+def is_cub(directory: str) -> bool:
+    """Check whether a directory has the lists and the image folder of CUB_200_2011."""
+    names = ("images", "images.txt", "classes.txt", LABEL_FILE, SPLIT_FILE)
+    return all(Path(directory, name).exists() for name in names)
 
 
 def _read_classes(root: Path) -> KeyedAnnotations:

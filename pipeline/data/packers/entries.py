@@ -85,6 +85,7 @@ def count_entries(description: SourceDescription, entries: Sequence[Entry]) -> S
     """Add the splits and the boxes of a reader's entries to its description."""
     return replace(
         description,
+        has_label_sets=any(len(entry.all_labels) > 1 for entry in entries),
         splits=Counter(entry.split for entry in entries),
         n_boxes=sum(len(entry.boxes) for entry in entries),
         n_images_with_boxes=sum(bool(entry.boxes) for entry in entries),

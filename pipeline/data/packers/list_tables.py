@@ -72,6 +72,11 @@ def find_list_header(
             f"Add a first line with the column names, rename the right column to {needed}, or "
             f"name it with {group}.path_column."
         )
+        if group == "dataset" and path.suffix.lower() == ".txt":
+            fix += (
+                " If the file only selects images in class folders, give the folder as the data "
+                f"set, and add dataset.keys={path}."
+            )
         first_line = text.lstrip().partition("\n")[0]
         error = build_line_error(path, 1, first_line, f"a header with the column {needed}", fix)
         raise MissingHeaderError(str(error))

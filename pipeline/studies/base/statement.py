@@ -331,10 +331,14 @@ def _describe_metric(label: str) -> str:
 
 def _format_facts(facts: Sequence[Fact]) -> str:
     """Join facts, and give their source after each series that has the same."""
-    series = (list(own) for _, own in groupby(facts, lambda fact: (fact.source, fact.origin)))
+    series = (list(own) for _, own in groupby(facts, _get_shown_source))
     return "; ".join(
         f"{', '.join(fact.text for fact in own)} {_format_source(own)}".rstrip() for own in series
     )
+
+
+def _get_shown_source(fact: Fact) -> tuple[str, str]:
+    return fact.source, "" if fact.source == "given" else fact.origin
 
 
 def _format_source(facts: Sequence[Fact]) -> str:
@@ -344,7 +348,7 @@ def _format_source(facts: Sequence[Fact]) -> str:
     if is_default(first):
         return f"[default; change with {', '.join(f'{name}=' for name in settings)}]"
     if first.source == "unused":
-        return "[no open value changes the sampled images]"
+        return "[unstated values have no effect on the sampled images]"
     if not first.is_assumed:
         return "[given]" if first.source == "given" else f"[from {first.origin}]"
     keys = [x.removeprefix(PREPROCESSING_PREFIX) for x in settings]

@@ -127,7 +127,8 @@ def rank_gradient(network: nn.Module, select) -> list[list[int]]:
 
 
 def list_orders(network: nn.Module, target: int, method) -> list[list[int]]:
-    return [list(x) for x in explain(network, IMAGES, target, method=method, grid=4).order]
+    result = explain(network, IMAGES, target, method=method, grid=4, output="softmax")
+    return [list(x) for x in result.order]
 
 
 def explain_top_of_parts(model, images, targets):

@@ -123,7 +123,7 @@ def test_libragrad_changes_order_of_wrapped_method():
     module = build_network("vit")
     x_BCHW = torch.randn(2, 3, 32, 32)
     plain, balanced = (
-        explain(module, x_BCHW, 1, method=method, grid=4)
+        explain(module, x_BCHW, 1, method=method, grid=4, output="softmax")
         for method in (Saliency(), LibraGrad(method=Saliency()))  # type: ignore[arg-type]
     )
     assert plain.order != balanced.order

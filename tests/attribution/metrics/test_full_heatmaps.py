@@ -29,7 +29,9 @@ def test_curve_takes_the_pixels_of_a_fine_heatmap_in_their_own_order():
     layer = nn.Linear(3 * 80 * 80, 2, bias=False).requires_grad_(False)
     layer.weight.zero_()[0, : 80 * 80] = weights_HW.flatten() / 1000
     network = nn.Sequential(nn.Flatten(), layer).eval()
-    result = evaluate_heatmaps(weights_HW, network, torch.ones(1, 3, 80, 80), 0, metric="smdl_iclr")
+    result = evaluate_heatmaps(
+        weights_HW, network, torch.ones(1, 3, 80, 80), 0, metric="smdl_iclr", output="softmax"
+    )
     gains = weights_HW.flatten().sort(descending=True).values.view(10, -1).sum(1) / 1000
     assert result.curves[0]["insertion"].log_odds[1:] == pytest.approx(gains.cumsum(0), abs=1e-4)
     assert result.attributions[0]["insertion"].full_heat_HW is None

@@ -63,7 +63,7 @@ def project(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("grid", [4, 8, 16])
 def test_coarse_heatmap_is_bilinear_whatever_the_players(grid):
-    options = {"grid": grid, "metric": read_pixel, "transform": TRANSFORM}
+    options = {"grid": grid, "metric": read_pixel, "transform": TRANSFORM, "output": "softmax"}
     for found in (
         explain(pets.network(), [PHOTO], method=lambda *_: CELLS, **options),
         evaluate_heatmaps(CELLS, pets.network(), [PHOTO], **options),
@@ -96,7 +96,12 @@ def test_average_drop_under_black_multiplies_before_the_normalisation():
         network(torch.stack([pixels, pixels * weight]) * 2 - 1).softmax(1)[:, 0].tolist()
     )
     found = evaluate_heatmaps(
-        CELLS, network, [PHOTO], metric=Confidence(masking=Black()), transform=TRANSFORM
+        CELLS,
+        network,
+        [PHOTO],
+        metric=Confidence(masking=Black()),
+        transform=TRANSFORM,
+        output="softmax",
     )
     assert found.curve[0].value == pytest.approx(1 - after / before, abs=1e-5)
 

@@ -34,7 +34,7 @@ INPUTS = torch.stack([TRANSFORM(image) for image in IMAGES])
 
 
 def explain_in(precision: str, network, method="random_0", **arguments):
-    arguments |= {"transform": TRANSFORM, "precision": precision}
+    arguments |= {"transform": TRANSFORM, "precision": precision, "output": "softmax"}
     return explain(network, IMAGES, method=method, grid=GRID, **arguments)
 
 
