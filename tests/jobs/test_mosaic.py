@@ -196,4 +196,10 @@ def test_a_column_without_any_value_has_the_name_of_its_metric():
 @pytest.mark.filterwarnings("ignore:images")
 def test_single_image_is_refused():
     with pytest.raises(UsageError, match="other images of its data set"):
-        explain(pets.network().eval(), load_image(0)[None], method="saliency", metric="mosaic")
+        explain(
+            pets.network().eval(),
+            load_image(0)[None],
+            method="saliency",
+            metric="mosaic",
+            output="softmax",
+        )

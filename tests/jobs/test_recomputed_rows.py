@@ -156,6 +156,7 @@ def test_python_has_the_order_of_the_method_and_that_of_the_curve():
     result = explain(
         build_network(),
         Image.open("photos/0/0.png"),
+        output="softmax",
         method=lambda model, images, targets: heatmap_HW[None],
         grid=GRID,
         metric="imputed",

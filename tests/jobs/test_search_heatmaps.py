@@ -233,7 +233,14 @@ def test_stability_compares_two_gain_maps(method):
     metric = Stability(samples=1, radius=1e-9)
     transform = Compose([ToTensor(), Normalize(0.5, 0.5)])
     result = explain(
-        pets.network(), "pets/cat/000.png", None, method, 4, metric=metric, transform=transform
+        pets.network(),
+        "pets/cat/000.png",
+        None,
+        method,
+        4,
+        metric=metric,
+        transform=transform,
+        output="softmax",
     )
     assert result.curve.value == pytest.approx(0, abs=1e-4)
 
@@ -241,7 +248,9 @@ def test_stability_compares_two_gain_maps(method):
 def test_python_offers_the_map_beside_the_released_arrays():
     row, *_ = read_rows("run", method="moxi_fast", objective="insertion")
     transform = Compose([ToTensor(), Normalize(0.5, 0.5)])
-    result = explain(pets.network(), f"pets/{row['key']}.png", grid=GRID, transform=transform)
+    result = explain(
+        pets.network(), f"pets/{row['key']}.png", grid=GRID, transform=transform, output="softmax"
+    )
     row |= {"order": result.order[0]}
     assert result.maps("gain")[0] == pytest.approx(compute_expected_map(row), abs=1e-4)
     assert result.heatmaps_BHW[0] == pytest.approx(enlarge(1 - np.argsort(row["order"]) / 64))

@@ -102,7 +102,7 @@ print(*sys.modules)
 import pathlib, torch
 from pixel_quorum import compare_methods, explain
 from tests.support import commands, pets
-explain(pets.network(), torch.rand(1, 3, 32, 32), grid=2)
+explain(pets.network(), torch.rand(1, 3, 32, 32), grid=2, output="softmax")
 sys.path.insert(0, os.getcwd())
 os.chdir({str(tmp_path)!r})
 pets.save_pets(pathlib.Path("pets"), [dict(name="cat")], with_boxes=False)

@@ -193,9 +193,17 @@ def test_a_module_from_python_is_stated_without_an_alarm(capsys, without_report)
 
 def test_explain_states_its_facts(recwarn):
     result = explain(
-        pets.network(), "wide.png", 0, "random_0", grid=2, masking="blur", transform=transform
+        pets.network(),
+        "wide.png",
+        0,
+        "random_0",
+        grid=2,
+        masking="blur",
+        transform=transform,
+        output="softmax",
     )
     assert "your transform" in result.statement and "the chosen class [given]" in result.statement
+    assert "a softmax over the classes [given]" in result.statement
     facts = {row["fact"]: row["text"] for row in result.facts.to_pylist()}
     assert facts["players"] == "2 x 2 patches" and facts["masking"].startswith("blurred")
     assert not recwarn, "The transform warns if it is tried with a tensor."

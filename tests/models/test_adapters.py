@@ -83,7 +83,7 @@ def test_an_adapter_brings_its_own_head(has_head, base, tmp_path):
     network.config.id2label = dict(enumerate("abcdefg"))
     network.config.save_pretrained(tmp_path / "tuned")
     shutil.copy(base / "preprocessor_config.json", tmp_path / "tuned")
-    from_directory = explain(tmp_path / "tuned", IMAGE, "c", "random_0", grid=2)
+    from_directory = explain(tmp_path / "tuned", IMAGE, "c", "random_0", grid=2, output="softmax")
     from_module = explain(adapted, IMAGE, "c", "random_0", grid=2)
     assert from_directory.target == from_module.target == [2]
     assert from_directory.auc == pytest.approx(from_module.auc, abs=0.01)

@@ -153,7 +153,9 @@ def test_library_in_a_function_gets_the_frozen_branch_and_keeps_its_own_detach()
             return explainer(images, [ClassifierOutputTarget(target) for target in targets])
 
     frozen, plain = (
-        explain(Network(run, a=Member(1), b=Member(2)), IMAGES, 1, method=cam, grid=4).scores
+        explain(
+            Network(run, a=Member(1), b=Member(2)), IMAGES, 1, method=cam, grid=4, output="softmax"
+        ).scores
         for run in (lambda n, x: n.a(x).detach() + n.b(x), lambda n, x: n.a(x) + n.b(x))
     )
     torch.testing.assert_close(frozen, plain)

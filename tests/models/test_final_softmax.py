@@ -102,8 +102,9 @@ def test_a_method_gives_the_scores_of_the_network_without_the_softmax(method):
             method=method,
             transform=plain.TRANSFORM,
             grid=4,
+            output=output,
         ).scores
-        for network in (plain.build_cnn(), READ_BEFORE["layer"]())
+        for network, output in ((plain.build_cnn(), "softmax"), (READ_BEFORE["layer"](), None))
     )
     assert np.ptp(np.asarray(expected)) > 0
     np.testing.assert_allclose(actual, expected, rtol=1e-3, atol=1e-6)

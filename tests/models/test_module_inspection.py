@@ -60,6 +60,16 @@ def prepare_as_in_run(module: torch.nn.Module, odd: OddClassifier):
     return prepare_model(module, preprocessing=preprocessing, output=odd.output, **options)
 
 
+def explain_and_answer(module: torch.nn.Module, x_CHW, target, output):
+    """Explain a module, and answer the question about the meaning of its logits if it is asked."""
+    try:
+        return explain(module, x_CHW, target, grid=2, output=output)
+    except UsageError as error:
+        if 'Pass output="softmax" or' not in str(error):
+            raise
+    return explain(module, x_CHW, target, grid=2, output="softmax")
+
+
 def describe_failure(seed: int) -> str:
     """Explain a random module, and describe what went wrong. An empty text means success."""
     rng = Random(seed)
@@ -75,7 +85,7 @@ def describe_failure(seed: int) -> str:
         if in_a_run:
             result = explain(prepare_as_in_run(converted, module), x_CHW, target, grid=2)
         else:
-            result = explain(converted, x_CHW, target, grid=2, output=module.output)
+            result = explain_and_answer(converted, x_CHW, target, module.output)
     except UsageError as error:
         names_cause = any(re.search(cause, str(error)) for cause in causes)
         return "" if names_cause else f"{description}: refused, {error}"

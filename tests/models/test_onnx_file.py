@@ -49,11 +49,11 @@ def test_a_search_works_and_a_gradient_method_is_refused(tmp_path):
     layer = torch.nn.Linear(3 * 12 * 12, 5, bias=False)
     layer.weight.data = torch.from_numpy(WEIGHT_PK.T.copy())
     module = torch.nn.Sequential(torch.nn.Flatten(), layer)
-    results = [explain(model, draw_images(1), grid=3) for model in (path, module)]
+    results = [explain(model, draw_images(1), grid=3, output="softmax") for model in (path, module)]
     orders = [result.attributions[0]["insertion"].order for result in results]
     assert orders[0] == orders[1]
     with pytest.raises(UsageError, match="needs gradients"):
-        explain(path, draw_images(1), method="saliency", grid=3)
+        explain(path, draw_images(1), method="saliency", grid=3, output="softmax")
 
 
 @pytest.mark.filterwarnings("ignore:images. The normalisation of these tensors is unknown")
@@ -63,7 +63,7 @@ def test_a_function_may_run_forward_passes(tmp_path):
         return model(images * masks)[:, targets[0]].view(1, 12, 12)
 
     path, image = write_linear_model(tmp_path / "net.onnx", ("any", 3, 12, 12)), draw_images(1)
-    result = explain(path, image, method=keep_single_pixels, grid=3, target=2)
+    result = explain(path, image, method=keep_single_pixels, grid=3, target=2, output="softmax")
     heat = (image.flatten() * torch.from_numpy(WEIGHT_PK[:, 2])).view(3, 12, 12).sum(0)
     expected = heat.view(3, 4, 3, 4).mean((1, 3)).flatten()
     torch.testing.assert_close(result.attributions[0]["insertion"].scores_N.float(), expected)

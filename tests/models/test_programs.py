@@ -35,7 +35,8 @@ class OneImageOnly(nn.Module):
 def assert_same_explanations(model, network, methods):
     for method in methods:
         actual, expected = (
-            explain(item, IMAGES_BCHW, method=method, grid=3) for item in (model, network)
+            explain(item, IMAGES_BCHW, method=method, grid=3, output="softmax")
+            for item in (model, network)
         )
         np.testing.assert_allclose(actual.scores, expected.scores, atol=1e-4)
         np.testing.assert_allclose(actual.auc, expected.auc, atol=1e-4)
@@ -82,7 +83,12 @@ def test_cam_methods_name_the_format_that_hides_the_layers():
 def test_a_changed_backward_pass_is_refused_and_not_replaced_by_plain_gradients(method):
     network = Small().eval()
     with pytest.raises(UsageError, match="changes the backward pass"):
-        explain(torch.export.export(network, (IMAGES_BCHW,)), IMAGES_BCHW, method=method)
+        explain(
+            torch.export.export(network, (IMAGES_BCHW,)),
+            IMAGES_BCHW,
+            method=method,
+            output="softmax",
+        )
 
 
 def test_only_the_command_line_makes_a_program_trusted(tmp_path):

@@ -222,7 +222,9 @@ def test_explain_drops_tokens_in_models_of_each_library(name):
     with torch.no_grad():
         full = float(wrap_as_model(module).module(x_BCHW).softmax(1).amax())
     for method in ("moxi_insertion", "rollout", "chefer"):
-        result = explain(module, x_BCHW, method=method, masking="token_drop", grid=4)
+        result = explain(
+            module, x_BCHW, method=method, masking="token_drop", grid=4, output="softmax"
+        )
         assert result.curves[0]["insertion"].probability[-1] == pytest.approx(full, abs=1e-4)
         assert sorted(result.order[0]) == list(range(16))
 
