@@ -39,7 +39,9 @@ def ask_for_missing(model: Model, keys: Collection[str], *, asks_output: bool = 
             advice.append(GEOMETRY_ADVICE)
         if "interpolation" in keys:
             advice.append(INTERPOLATION_ADVICE)
-        advice.append("In Python, you can pass `transform` instead.")
+        advice.append(
+            "For any other steps, such as a crop before the resize, pass `transform` in Python."
+        )
     if asks_output:
         topics.append("what its outputs mean")
         settings.append('"model.output=softmax"')

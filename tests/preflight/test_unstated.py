@@ -49,6 +49,19 @@ def save_tuned(**entries) -> None:
     plain.save_images(Path("photos"), plain.draw_images())
 
 
+@pytest.mark.parametrize("n_outputs", [3, 4])
+def test_the_empty_last_class_of_isic_needs_no_output(n_outputs):
+    save_photos(count=2)
+    save_weights(COLOURS[:n_outputs])
+    lines = ["image,MEL,NV,BCC,UNK"]
+    for label, folder in enumerate(sorted(Path("photos").iterdir())[:3]):
+        flags = ",".join(str(float(label == column)) for column in range(4))
+        lines += [f"{file},{flags}" for file in folder.iterdir()]
+    Path("isic.csv").write_text("\n".join(lines))
+    rows = run("isic.csv", *COMMAND[1:], f"model.kwargs.n_outputs={n_outputs}")
+    assert rows and all(row["label"] == row["prediction"] for row in rows)
+
+
 @pytest.mark.parametrize(("crop_pct", "resized"), [(0.865, 37), (0.8649, 37), (0.821, 39)])
 def test_a_crop_that_was_rounded_up_is_a_question(crop_pct, resized, capsys):
     save_tuned()

@@ -26,6 +26,8 @@ UNKNOWN_LABELS_FIELD = "unknown_labels"
 """The field of a sample's JSON that lists the label columns which say neither yes nor no."""
 NIH_LABEL_COLUMN = "Finding Labels"
 """In the NIH's list of chest X-rays, this column joins the findings of an image with a bar."""
+ISIC_UNKNOWN_COLUMN = "UNK"
+"""ISIC 2019's last class has no training image, so a network may or may not have its output."""
 _PRESENT = frozenset({"1", "1.0", "1,0", "true"})
 _ABSENT = frozenset({"0", "0.0", "0,0", "false"})
 
@@ -193,6 +195,9 @@ def _read_class_columns(table: SourceTable, columns: Sequence[int]) -> ListLabel
         answers = _PRESENT | _ABSENT | ({""} if any(cells) else set())
         return [label for label, cell in enumerate(cells) if cell not in answers]
 
-    return ListLabels(
-        get_labels, [table.header[column] for column in columns], columns, get_unknown
-    )
+    names = [table.header[column] for column in columns]
+    if names[-1:] == [ISIC_UNKNOWN_COLUMN] and not any(
+        len(names) - 1 in get_labels(fields) for _, fields in table
+    ):
+        names[-1] = ""
+    return ListLabels(get_labels, names, columns, get_unknown)
