@@ -32,7 +32,7 @@ model.weight.data = torch.tensor([[1.0], [-1.0]]).expand(2, 16).clone()
 image = Image.new("RGB", (8, 8))
 image.paste("white", (0, 0, 4, 4))
 transform = lambda image: torch.from_numpy(np.array(image)).permute(2, 0, 1) / 255
-result = explain(model, image, transform=transform, masking=Black(), grid=2)
+result = explain(model, image, transform=transform, masking=Black(), grid=2, output="softmax")
 assert result.order[0][0] == 0, result.order
 """
 

@@ -25,4 +25,6 @@ def get_dataset_fingerprint_settings(node: Mapping[str, Any]) -> dict[str, Any]:
     """
     always = {"name": node.get("name"), "label": node.get("label"), "exif": bool(node.get("exif"))}
     optional = {name: node[name] for name in ("image", "window", "box_fit") if node.get(name)}
+    if node.get("transparency") == "ignore":
+        optional["transparency"] = "ignore"
     return always | optional

@@ -50,6 +50,7 @@ class Sample:
             annotations were made for the upright image. False turns nothing.
         window: The level and width of the value range that is mapped from black to white. None
             uses the full range of the file's data type.
+        ignores_alpha: Whether transparent pixels keep their stored colours, and do not turn white.
         same_name_labels: Other classes with the same name as `label`. ImageNet, for example, has
             two classes called "crane".
         other_labels: The further class indices of a sample that has several labels.
@@ -70,6 +71,7 @@ class Sample:
     members: Mapping[str, bytes] = field(default_factory=dict)
     exif: bool | None = False
     window: Sequence[float] | None = None
+    ignores_alpha: bool = False
     same_name_labels: tuple[int, ...] = ()
     other_labels: tuple[int, ...] = ()
     absent_label: int | None = None

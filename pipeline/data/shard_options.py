@@ -38,6 +38,9 @@ class ShardOptions:
     seed: int | None = setting(0, at_least(0))
     slice: str | None = None  # i/n uses only slice i of n, counted from 0. This suits job arrays.
     exif: bool | None = None  # null turns images upright by their EXIF tag. false does not.
+    # white composites transparent pixels on white. ignore keeps their stored colours, as Pillow's
+    # convert("RGB") and ImageFolder do. null means white, but your own weights need a choice.
+    transparency: Literal["white", "ignore"] | None = setting(None, later=True)
     # If samples have several images: the extension to use, such as png, or the table's column.
     image: str | None = None
     # [level, width] of the value range from black to white, such as [40, 400] for CT.

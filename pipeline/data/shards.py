@@ -146,6 +146,7 @@ class Shards(ShardClasses, ShardSplits):
             members={name: contents[name] for name in extra_names if name in contents},
             exif=self.exif,
             window=self.window,
+            ignores_alpha=self.transparency == "ignore",
             other_labels=tuple(json.loads(raw_others or "[]")),
             box_fit=self.box_fit,
             dataset=self,

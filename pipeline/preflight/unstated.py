@@ -5,7 +5,7 @@ give other curves. A value is therefore left open only if it changes no image.
 """
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
@@ -14,8 +14,9 @@ from typing import Any
 from ..core.storage import RunDir
 from ..core.storage.provenance import StoredSettings
 from ..data.classes.label_sets import OTHER_LABELS_MEMBER
-from ..data.decoding.images import read_image_size
+from ..data.decoding.images import has_transparent_pixels, read_image_size
 from ..data.named_subjects import ask_for_subjects
+from ..data.samples import Sample
 from ..data.shards import Shards
 from ..errors import UsageError
 from ..models import Model
@@ -46,6 +47,8 @@ def require_statements(
     keys = _list_needed_keys(model, data) if is_trained else []
     asks_output = is_trained and has_classes and _is_output_open(settings, model, data)
     question = ask_for_missing(model, keys, asks_output=asks_output) or ask_for_resized_side(model)
+    if is_trained:
+        question = f"{question} {_ask_about_transparency(model, data)}".strip()
     output = settings["model"].get("output") or "softmax"
     stored = iter_stored_setups(settings["out"], model, data) if question else ()
     if any((setup.model.get("output") or "softmax") == output for setup in stored):
@@ -72,15 +75,34 @@ def _list_needed_keys(model: Model, data: Shards) -> list[str]:
         return keys
     n_channels, input_height, input_width = model.preprocessing["input_size"]
     sizes, unneeded = set(), set()
-    for drawn in islice(draw_from_all_classes(data, n_classes=0), N_MEASURED_IMAGES):
+    for sample in _iter_samples(data):
         with suppress(ValueError):  # The run stores this error in the row of the image.
-            sample = data.read(replace(drawn.ref, keeps_download=True))
             sizes.add(read_image_size(sample.encoded, exif=sample.exif, channels=n_channels))
     if all(height * input_width == width * input_height for height, width in sizes):
         unneeded |= {"crop_mode"}
     if sizes <= {model.input_hw} and model.preprocessing["crop_pct"] == 1:
         unneeded |= {"crop_pct", "interpolation"}
     return [key for key in keys if key not in unneeded]
+
+
+def _ask_about_transparency(model: Model, data: Shards) -> str:
+    is_own = has_own_head(model.sources) and not model.has_imagenet_classes
+    if data.transparency or not is_own or model.preprocessing["input_size"][0] not in (1, 3):
+        return ""
+    samples = _iter_samples(data, skipped=("jpg", "jpeg"))
+    key = next((x.key for x in samples if has_transparent_pixels(x.encoded)), "")
+    return key and (
+        f'The image {key} has transparent pixels. Add "dataset.transparency=ignore" if your '
+        "training used ImageFolder or Pillow's convert, or the value white if it composited them."
+    )
+
+
+def _iter_samples(data: Shards, skipped: Collection[str] = ()) -> Iterator[Sample]:
+    """Read some random images, except those with a skipped extension."""
+    for drawn in islice(draw_from_all_classes(data, n_classes=0), N_MEASURED_IMAGES):
+        if not any(name.lower() in skipped for name in drawn.ref.members):
+            with suppress(ValueError):
+                yield data.read(replace(drawn.ref, keeps_download=True))
 
 
 def _is_output_open(settings: Mapping[str, Any], model: Model, data: Shards) -> bool:

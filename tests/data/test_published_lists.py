@@ -68,6 +68,14 @@ def test_cub_has_its_splits_and_boxes_and_the_names_of_a_folder():
     assert read_record(test_images)["boxes"] == [[2, 2, 22.5, 12]]
 
 
+@pytest.mark.parametrize("comment", ["", "#Image CLASS-ID SPECIES BREED ID\n"])
+def test_the_lines_of_oxford_pets_have_no_extensions(comment):
+    write({"images/Bengal_3.jpg": PICTURE, "images/pug_1.jpg": PICTURE})
+    write({"test.txt": f"{comment}Bengal_3 6 1 2\npug_1 30 2 18\n"})
+    data = Images(name="x", path="test.txt", image_root="images", label="column_2")
+    assert list(read_labels(data).values()) == [[6], [30]]
+
+
 def test_a_list_of_ids_is_suggested_as_a_selection():
     write({"images/pie/1.jpg": PICTURE, "images/pie/2.jpg": PICTURE, "test.txt": "pie/2\n"})
     with pytest.raises(UsageError, match=r"dataset\.keys=\S*test\.txt"):

@@ -1,6 +1,7 @@
 """A user's own weights come with their preprocessing and their kind of output, and are trained."""
 
 import re
+import shutil
 from argparse import Namespace
 from functools import partial
 from pathlib import Path
@@ -47,6 +48,24 @@ def save_tuned(**entries) -> None:
     network = plain.randomise(timm.create_model("test_resnet", num_classes=3))
     torch.save({"state_dict": network.state_dict(), **entries}, "tuned.pth")
     plain.save_images(Path("photos"), plain.draw_images())
+
+
+@pytest.mark.parametrize("choice", ["ignore", "white"])
+def test_transparent_pixels_are_a_question(choice):
+    save_weights(COLOURS[:4])
+    Path("photos").mkdir()
+    image = draw(COLOURS[2]).convert("RGBA")
+    image.save("photos/opaque.png")
+    words = (*COMMAND, "model.output=softmax", "target=2")
+    (opaque, _) = run(*words)
+    shutil.rmtree("run")
+    Path("photos/opaque.png").unlink()
+    image.putalpha(0)
+    image.save("photos/clear.png")
+    assert read_fix(ask(*words)) == ["dataset.transparency=ignore"]
+    (clear, _) = run(*words, f"dataset.transparency={choice}")
+    is_same = max(clear["probability"]) == pytest.approx(max(opaque["probability"]))
+    assert is_same == (choice == "ignore")
 
 
 @pytest.mark.parametrize("n_outputs", [3, 4])

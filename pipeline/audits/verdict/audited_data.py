@@ -36,7 +36,7 @@ TRAINING_WARNING = (
     "These seem to be training images, on which a model does better than on new ones."
 )
 FOLD_WARNING = "Training images may be among these images"
-_DECODING_SETTINGS = ("exif", "window", "cache_gb")
+_DECODING_SETTINGS = ("exif", "window", "transparency", "cache_gb")
 _LAYOUT_SETTINGS = (
     *("label", "labels", "label_separator", "class_level", "class_in_name", "all_images"),
     *("image", "encoding", "path_column", "image_root"),

@@ -17,7 +17,7 @@ from .row_settings import RowSettings
 MODEL_COLUMNS = ("dataset", "model", "weights")
 QUESTION_FIELDS = (
     *("quantity.target", "quantity.answer"),
-    *("input.preprocessing", "input.decoding.window"),
+    *("input.preprocessing", "input.decoding.window", "input.decoding.transparency"),
 )
 """Results that differ in one of these fields never share a table."""
 FREE_FIELDS = (

@@ -36,8 +36,21 @@ _decoding_budget = PixelBudget(MAX_PIXELS)
 
 
 def read_sample_image(sample: Sample, channels: int) -> Image.Image | np.ndarray:
-    """Call `read_image` with the sample's own `exif` and `window` settings."""
+    """Call `read_image` with the sample's own settings."""
+    if sample.ignores_alpha and channels in _GREY_OR_RGB and has_transparent_pixels(sample.encoded):
+        return _load_pixels(open_image(sample.encoded), sample.exif).convert("RGBA").convert("RGB")
     return read_image(sample.encoded, channels=channels, exif=sample.exif, window=sample.window)
+
+
+def has_transparent_pixels(encoded: bytes) -> bool:
+    """Check whether a file is a sound image of 8 bits in which some pixel is not opaque."""
+    with suppress(Exception):  # `read_image` names the cause if a file is damaged or too large.
+        image = open_image(encoded)
+        if image.has_transparency_data and not image.mode.startswith("I"):
+            check_image_size(*image.size)
+            with _decoding_budget.reserve(image.width * image.height):
+                return np.asarray(image.convert("RGBA").getchannel("A")).min() < 255
+    return False
 
 
 def read_image(

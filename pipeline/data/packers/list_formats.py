@@ -22,6 +22,8 @@ PATH_AND_LABEL = re.compile(
     re.I,
 )
 """Matches a line with the path of an image file. `label` is whatever follows the path."""
+_ID_AND_INDICES = re.compile(r"(?P<path>[^\s,;|]+)(?P<gap>\s+)(?P<label>[0-9]+(?:\s+[0-9]+)*)")
+"""Matches a line whose image has no extension, as in the lists of Oxford-IIIT Pet."""
 UNNAMED_COLUMN = "column_{}"
 """The name of a field of such lines, counted from 1."""
 _INDEX = re.compile(r"-?[0-9]+")
@@ -65,7 +67,10 @@ def read_as_csv_text(
 
 def _convert_path_lines(text: str, has_label_sets: bool) -> str:
     """Convert lines of a path, an optional label and an optional box to CSV. Keep other text."""
-    matches = [PATH_AND_LABEL.fullmatch(line.strip()) for line in text.split("\n") if line.strip()]
+    filled = [line.strip() for line in text.split("\n") if line.strip()]
+    matches = [PATH_AND_LABEL.fullmatch(line) for line in filled]
+    if not all(matches):
+        matches = [_ID_AND_INDICES.fullmatch(line) for line in filled if not line.startswith("#")]
     if not matches or not all(matches):
         return text
     records = [{"path": match["path"], "label": match["label"]} for match in matches if match]

@@ -32,7 +32,13 @@ def read_model_input(sample: Sample, preprocessor: ImagePreprocessor) -> Tensor:
     channels = preprocessor.channels
     if preprocessor.resizes_floats or not _is_large(sample, channels):  # The cache has 8 bits.
         return preprocessor(read_sample_image(sample, channels))
-    reading = (PIL.__version__, sample.exif, sample.window, preprocessor.geometry)
+    reading = (
+        PIL.__version__,
+        sample.exif,
+        sample.window,
+        sample.ignores_alpha,
+        preprocessor.geometry,
+    )
     key = [repr(reading).encode(), sample.encoded]
     if (pixels := _reduced_images.read(key)) is None:
         decoded = read_sample_image(sample, channels)

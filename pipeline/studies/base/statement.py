@@ -38,7 +38,7 @@ FILLS = {
     "linear_imputation": "interpolated from the visible pixels, with noise, as in ROAD",
     "token_drop": "removed from the sequence of tokens",
 }
-DECODING_FACTS = ("orientation", "window")
+DECODING_FACTS = ("orientation", "transparency", "window")
 GEOMETRY_FACTS = ("transform", "resize", "interpolation", "crop")
 VALUE_FACTS = tuple(name for name in INPUT_FACTS if name not in GEOMETRY_FACTS)
 MASKING_FACTS = ("players", "masking", "method_maskings", "curve_masking")
@@ -257,6 +257,9 @@ def _state_decoding(dataset: Mapping[str, Any]) -> dict[str, Fact]:
     exif, window = dataset.get("exif"), dataset.get("window")
     text = "EXIF rotation ignored" if exif is False else "turned upright by the EXIF tag"
     facts = {"orientation": state_choice(exif, text, "dataset.exif", is_given=exif is not None)}
+    if transparency := dataset.get("transparency"):
+        text = "transparency ignored" if transparency == "ignore" else "composited on white"
+        facts["transparency"] = state_choice(transparency, text, "dataset.transparency")
     if window:
         text = f"values in the window of level {window[0]:g} and width {window[1]:g}"
         facts["window"] = state_choice(window, text, "dataset.window")

@@ -69,7 +69,7 @@ class Reference:
 
     def serialise(self) -> bytes:
         """Return the content of a file that holds only plain values and tensors."""
-        fields = ("shard", "key", "encoded", "exif", "window")
+        fields = ("shard", "key", "encoded", "exif", "window", "ignores_alpha")
         samples = [{name: getattr(sample, name) for name in fields} for sample in self.samples]
         values = {"samples": samples, "outputs": self.outputs and tuple(self.outputs)}
         values["sources"] = {key: tuple(source) for key, source in self.sources.items()}

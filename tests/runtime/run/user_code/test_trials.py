@@ -339,7 +339,9 @@ def test_patch_of_the_first_call_holds_in_all_later_calls_of_its_function():
         seen.append(float(torch.ones(1).tanh()))
         return images.std(1)
 
-    pixel_quorum.explain(plain.build_cnn(), torch.stack(INPUTS), method=patch_once, grid=4)
+    pixel_quorum.explain(
+        plain.build_cnn(), torch.stack(INPUTS), method=patch_once, grid=4, output="softmax"
+    )
     assert len(seen) > 1 and set(seen) == {1}
     assert float(torch.ones(1).tanh()) == pytest.approx(0.7616, abs=1e-4)
 
