@@ -14,3 +14,5 @@ workers: 4  # The number of threads.
 shards: null  # The new location of the run's images. null means that they have not moved.
 plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].
 rows: current  # The stored rows to use: current (all models and settings, without images that were removed or have changed) | last (those of the last command) | all
+lock:
+  wait_s: 600  # The seconds to wait for another export to the same destination. 0 fails at once.

@@ -6,8 +6,9 @@
     pixel-quorum export out=runs/mine what=heat format=npy only=[gradcam,moxi_fast]
 
 `steps` and `pairs` are Parquet tables. For all other exports, <to>/index is a Parquet table that
-lists the files, and running the command again writes only the missing ones. Tables and tars are
-written anew. docs/exports.md explains the columns.
+lists the files. Running the command again writes the missing and outdated files, and deletes those
+whose rows are gone. The files of methods that `only` leaves out stay. docs/exports.md explains the
+columns.
 """
 
 from dataclasses import dataclass, field
@@ -22,7 +23,7 @@ from pixel_quorum.core.system.counts import format_count
 from pixel_quorum.curves.export_options import FORMATS, SIZES, TABLE_KINDS, ExportOptions
 from pixel_quorum.errors import RunError
 from pixel_quorum.runtime.config import entry_point
-from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY
+from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY, LockConfig
 
 ALL_FORMATS = dict.fromkeys(name for formats in FORMATS.values() for name in formats)
 NOUNS = {"mask": "masks", "masked": "masked images", "steps": "steps", "pairs": "pairs"}
@@ -43,6 +44,7 @@ class ExportConfig:
     shards: Any = None
     plugins: list[str] = field(default_factory=list)
     rows: str = setting("current", one_of(*ROW_CHOICES))
+    lock: LockConfig = field(default_factory=LockConfig)
 
 
 @entry_point("export", ExportConfig)
@@ -66,6 +68,7 @@ def main(settings: dict[str, Any]) -> None:
         workers=config.workers,
         plugins=config.plugins,
         rows=config.rows,
+        wait_s=config.lock.wait_s,
         progress=partial(show_progress, "exported", unit="orders" if is_table else "maps"),
     )
     if result.failed:

@@ -1,7 +1,8 @@
 """Read the small records and the exports of a run directory in their earlier forms."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
 
 SHARED_STAMPS_FILE = "shards.json"
 """All kinds of rows used to keep the stamps of their shards in this file."""
@@ -20,6 +21,26 @@ def find_escaped_map(
     """Return the path of a map that was exported when a key did not yet become directories."""
     path = f"{directory}/{escaped_key}.{extension}"
     return path if is_exported(path) else None
+
+
+def find_named_folders(
+    indexed: Iterable[Mapping[str, Any]], names: Mapping[tuple[str, str | None], str]
+) -> dict[str, str]:
+    """Map today's names of an export's folders to those that they got when names had no ID.
+
+    `indexed` is the result of `MapIndex.list_folders`, and `names` has today's name for each
+    fingerprint and objective. A folder that holds several results is kept for none of them.
+    """
+    new_names: dict[str, set[str | None]] = {}
+    for row in indexed:
+        folder = row["path_min"].partition("/")[0].removesuffix(".zarr")
+        if not re.search(r"-[0-9a-f]{10}$", folder):
+            new_names.setdefault(folder, set()).add(
+                names.get((row["fingerprint"], row["objective"]))
+            )
+    return {
+        name: folder for folder, (name, *others) in sorted(new_names.items()) if name and not others
+    }
 
 
 def upgrade_logged_command(command: str) -> str:

@@ -53,10 +53,18 @@ def list_maps(directory):
 
 
 def read_maps(directory):
+    rows = pq.read_table(f"{directory}/index").to_pylist()
     return {
-        path: np.load(path) if path.suffix == ".npy" else np.asarray(Image.open(path))
-        for path in list_maps(directory)
+        (row["fingerprint"], row["objective"], row["key"]): (
+            np.load(path) if path.suffix == ".npy" else np.asarray(Image.open(path))
+        )
+        for row, path in zip(rows, list_maps(directory), strict=True)
     }
+
+
+def read_steps():
+    order = [(name, "ascending") for name in ("fingerprint", "objective", "key", "step")]
+    return pq.read_table("default/steps").sort_by(order)
 
 
 @pytest.fixture(autouse=True)
@@ -79,11 +87,11 @@ def test_the_same_command_computes_nothing(out):
 
 
 def test_the_steps_are_exported_again_with_the_stored_values():
-    stored = pq.read_table("default/steps")
+    stored = read_steps()
     assert stored.num_rows
-    shutil.rmtree("default/steps")
-    assert run_job_inline("export", "out=default", "what=steps") == 0
-    assert pq.read_table("default/steps").select(stored.column_names) == stored
+    for only in ("only=[gradcam]", "only=[]"):
+        assert run_job_inline("export", "out=default", "what=steps", only) == 0
+        assert read_steps().select(stored.column_names) == stored
 
 
 @pytest.mark.parametrize("directory", MAP_EXPORTS)

@@ -4,28 +4,35 @@ import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, fields
+from functools import partial
 from itertools import chain
 
 import numpy as np
 import pyarrow as pa
 
-from ...core.storage import RunDir, RunView, Storage, open_rows
+from ...core.storage import RunDir, Storage, open_rows
+from ...core.storage.gaps import list_gaps
 from ...data.run_images import check_images
 from ...errors import UsageError
+from ...migrations.records import find_named_folders
 from ..export_options import MASK_KINDS, TABLE_KINDS, ExportOptions
 from ..rows import CURVES
 from . import tables
 from .boxes import BoxFinder
+from .destination import hold_destination
 from .drawing import Drawing, MapRenderer, Renderer
 from .images import RowImages
 from .index import MAP_SCHEMA, MASK_SCHEMA, MapIndex
 from .masks import MaskRenderer
 from .selection import RowSelection, select_rows
-from .sinks import FileSink, ZarrSink
-from .tars import TarWriter
+from .sinks import FileSink
+from .table_files import TableWriter
+from .tars import TarSink
 from .writing import MapWriter, ProgressCallback
+from .zarr_groups import ZarrSink
 
 DEFAULT_WORKERS = 4
+DEFAULT_WAIT_S = 600.0
 Progress = Callable[[int], AbstractContextManager[ProgressCallback]]
 
 logger = logging.getLogger(__name__)
@@ -123,7 +130,9 @@ def maps(
     if what in TABLE_KINDS:
         raise UsageError(f"what={what}: This is a table. Use `load_comparison(out).{what}`.")
     selection = _select_checked_rows(open_rows(out, CURVES, rows), options, only, plugins)
-    return _iter_maps(_create_renderer(selection, options, plugins))
+    return _iter_maps(
+        _create_renderer(selection, RowImages(selection.run, plugins), options, plugins)
+    )
 
 
 def read_table(what: str, rows: RunDir, run: RunDir, plugins: Sequence[str]) -> pa.Table:
@@ -147,12 +156,13 @@ def export(
     workers: int = DEFAULT_WORKERS,
     plugins: Sequence[str] = (),
     rows: str = "current",
+    wait_s: float = DEFAULT_WAIT_S,
     progress: Progress = _ignore_progress,
 ) -> Exported:
     """Write the maps of a run that are missing or outdated, and a Parquet index of all maps.
 
-    Earlier maps of images that have since been removed or changed are deleted. Tables and tars are
-    always written anew.
+    Afterwards, the destination holds what a first export would write for the selected rows. The
+    files of the methods and results that `only` or `rows="last"` leave out stay as they are.
 
     Args:
         out: The path or URL of the run directory.
@@ -166,6 +176,7 @@ def export(
         workers: The number of threads that draw and write maps.
         plugins: Other packages whose classes the run's provenance may name.
         rows: The stored rows to use: "current", "last" or "all". See `storage.open_rows`.
+        wait_s: The longest time to wait for another export to the same destination.
         progress: A function that receives the total number of maps and returns a context manager.
             The context's value is called with the number of newly finished maps.
 
@@ -175,48 +186,57 @@ def export(
 
     Raises:
         UsageError: If an argument is invalid, the run lacks the requested rows or its dataset, or
-            the destination contains another export.
+            the destination contains another export or stays in use.
         RunError: If a file cannot be written.
     """
     options = ExportOptions.resolve(what, format, size, top)
     run = open_rows(out, CURVES, rows)
     selection = _select_checked_rows(run, options, only, plugins)
-    with progress(selection.n_maps) as report_progress:
-        write = _write_table if what in TABLE_KINDS else _write_maps
-        return write(selection, options, to, workers, plugins, report_progress)
+    destination = Storage(to or f"{out.rstrip('/')}/{options.folder}")
+    images = RowImages(run, plugins)
+    hold = partial(hold_destination, destination, options.description, list_gaps(run), wait_s)
+    if what in TABLE_KINDS:
+        finder = BoxFinder(selection, images, workers)
+        with hold(), progress(selection.n_maps) as report_progress:
+            batches = tables.iter_batches(what, selection, finder, report_progress)
+            return _write_table(selection, what, batches, destination, is_in_run=to is None)
+    renderer = _create_renderer(selection, images, options, plugins)
+    # An export inside the run directory may be moved together with the run.
+    description = options.description | ({} if to is None else {"out": run.path()})
+    index = MapIndex(destination, description, MASK_SCHEMA if what in MASK_KINDS else MAP_SCHEMA)
+    index.check_description()
+    with hold(), progress(selection.n_maps) as report_progress:
+        index.check_description()  # Another export may have come first.
+        return _write_maps(selection, options, renderer, index, workers, report_progress)
 
 
 def _write_maps(
     selection: RowSelection,
     options: ExportOptions,
-    to: str | None,
+    renderer: Renderer,
+    index: MapIndex,
     workers: int,
-    plugins: Sequence[str],
     report_progress: ProgressCallback,
 ) -> Exported:
-    run, has_masks = selection.run, options.what in MASK_KINDS
-    renderer = _create_renderer(selection, options, plugins)
-    destination = Storage(to or f"{run.out.rstrip('/')}/{options.folder}")
-    # An export inside the run directory may be moved together with the run.
-    description = options.description | ({} if to is None else {"out": run.path()})
-    index = MapIndex(destination, description, MASK_SCHEMA if has_masks else MAP_SCHEMA)
-    if options.format == "tar":
-        writer = TarWriter(renderer, index, destination)
+    destination = index.destination
+    indexed = index.list_folders()
+    kept_names = {}
+    if options.format != "tar":
+        kept_names = find_named_folders(indexed, selection.name_own_folders())
+    if options.format == "zarr":
+        folders = {kept_names.get(name, name) for name in selection.name_own_folders().values()}
+        sink = ZarrSink(destination, options.what, folders)
+    elif options.format == "tar":
+        sink = TarSink(destination)
     else:
-        sink = (
-            ZarrSink(destination, options.what, index)
-            if options.format == "zarr"
-            else FileSink(destination, options.format)
-        )
-        writer = MapWriter(renderer, index, sink)
-        if isinstance(run, RunView) and run.outdated:
-            writer.remove_outdated_maps(run.outdated)
-    writer.run(renderer.iter_images(), workers, report_progress)
-    if has_masks:
+        sink = FileSink(destination, options.format)
+    writer = MapWriter(selection, renderer, index, sink, workers)
+    writer.run([row["shard"] for row in indexed], kept_names, report_progress)
+    if options.what in MASK_KINDS:
         index.save_as_csv()
     return Exported(
         to=destination.out,
-        maps=writer.n_existing + writer.n_written,
+        maps=writer.n_maps,
         written=writer.n_written,
         size=writer.total_bytes,
         failed=selection.n_failed,
@@ -227,25 +247,24 @@ def _write_maps(
 
 def _write_table(
     selection: RowSelection,
-    options: ExportOptions,
-    to: str | None,
-    workers: int,
-    plugins: Sequence[str],
-    report_progress: ProgressCallback,
+    what: str,
+    batches: Iterator[pa.Table],
+    destination: Storage,
+    *,
+    is_in_run: bool,
 ) -> Exported:
-    run, what = selection.run, options.what
-    finder = BoxFinder(selection, RowImages(run, plugins), workers)
-    batches = tables.iter_batches(what, selection, finder, report_progress)
     if (first := next(batches, None)) is None:
-        advice = " Add banzhaf_pairs or pairwise to the run's methods." * (what == "pairs")
+        advice = " Add banzhaf_pairs or pairwise to the run's methods." if what == "pairs" else ""
         raise UsageError(f"what={what}: The selected rows have no {what}.{advice}")
-    storage, folder = (Storage(to), []) if to else (Storage(run.out), [options.folder])
-    n_rows, n_bytes = tables.write_batches(what, chain([first], batches), storage, folder)
+    # The run directory holds the receipts of its own tables.
+    storage, folder = (Storage(selection.run.out), [what]) if is_in_run else (destination, [])
+    writer = TableWriter(what, selection, storage, folder)
+    writer.run(chain([first], batches))
     return Exported(
-        to=to or f"{run.out.rstrip('/')}/{options.folder}",
-        maps=n_rows,
-        written=n_rows,
-        size=n_bytes,
+        to=destination.out,
+        maps=writer.n_rows,
+        written=writer.n_rows,
+        size=writer.total_bytes,
         failed=selection.n_failed,
     )
 
@@ -261,13 +280,14 @@ def _select_checked_rows(
             f"what={options.what}: The run has only the results of your transform, so its maps "
             "cannot be laid over the original images. Add size=input for maps over those results."
         )
+    for gap in list_gaps(run):
+        logger.warning("%s", gap)
     return selection
 
 
 def _create_renderer(
-    selection: RowSelection, options: ExportOptions, plugins: Sequence[str]
+    selection: RowSelection, images: RowImages, options: ExportOptions, plugins: Sequence[str]
 ) -> Renderer:
-    images = RowImages(selection.run, plugins)
     if options.what in MASK_KINDS:
         return MaskRenderer(selection, images, options)
     return MapRenderer(selection, images, options, plugins)

@@ -97,8 +97,13 @@ class MapRenderer(Renderer):
         self._methods: dict[str, Any] = {}
 
     def iter_images(self) -> Iterator[list[Row]]:
-        """Yield the selected rows of each image, with the methods' own orders."""
-        return self._selection.iter_images([*IDENTITY_COLUMNS, *MAP_COLUMNS], restore_method_orders)
+        """Yield the selected rows of each image, with the methods' own orders and their set-ups."""
+        columns, names = [*IDENTITY_COLUMNS, *MAP_COLUMNS], self._selection.results.names
+        for rows in self._selection.iter_images(columns, restore_method_orders):
+            for row in rows:
+                own = names[row["fingerprint"], row["row_objective"]]
+                row |= {name: own[name] for name in ("variant", "players", "masking")}
+            yield rows
 
     def draw(self, row: GalleryRow, cache: ImageCache) -> Drawing:
         """Draw the requested map. Pixels outside the crop are NaN, or -1 in an order.

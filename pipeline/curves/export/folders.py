@@ -1,40 +1,35 @@
-"""Assign each group of rows to a folder of the export.
+"""Name the folder of each group of rows, from nothing but the group itself.
 
-Every method has its own folder. If its maps differ between the objectives, every objective has its
-own folder too. Rows that only evaluate the same order in different ways share a folder.
+A name therefore stays the same whatever else the run directory holds. Rows that only evaluate the
+same order in different ways share a folder.
 """
 
-import posixpath
-from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
-from itertools import groupby
 from typing import NamedTuple
 
-import pyarrow as pa
-import pyarrow.compute as pc
-
-from ...analysis.report.image_reader import GalleryRow
-from ...core.storage import RunDir
-from ...core.storage.provenance import StoredSettings
+from ...attribution.methods.banzhaf_pairs import BanzhafPairs
+from ...attribution.methods.base import Method, MethodTraits
+from ...attribution.methods.own_players import OwnPlayers
+from ...attribution.methods.pairwise import Pairwise
+from ...core.components.plugin_errors import is_plugin
 from ...core.system.file_names import escape_name
-from ...studies.base.titles import LABEL_HEADINGS, GroupKey, build_group_names
-from ..rows import restore_method_orders
+from ...studies.base.titles import LABEL_HEADINGS, GroupKey
+from ..export_options import MASK_KINDS
 
 GROUP_COLUMNS = [
     *("method", *LABEL_HEADINGS, "weights", "objective"),
     *("fingerprint", "order_fingerprint"),
 ]
 """Rows with equal values in these columns form a group."""
-MAP_COLUMNS = ["order", "heat"]
-"""The columns that a map is drawn from."""
-ROWS_PER_BATCH = 256
+ID_LENGTH = 10
+KINDS_BY_METRIC = ("overlay", "steps")
+"""These kinds of export differ between the metrics that have scored one order."""
 
 
 class MapFolder(NamedTuple):
     """The folder of a group's maps.
 
     Attributes:
-        name: The name of the directory or Zarr group, without an extension.
+        name: The name of the directory or Zarr group, or the start of the names of the tars.
         objective: The objective of the maps, or None if all objectives have the same maps.
     """
 
@@ -42,106 +37,42 @@ class MapFolder(NamedTuple):
     objective: str | None
 
 
-def assign_folders(
-    run: RunDir,
-    stored_settings: Sequence[StoredSettings],
-    groups: Sequence[GroupKey],
-    *,
-    split_by_metric: bool,
-    split_by_objective: bool,
-) -> list[MapFolder]:
-    """Return the folder of each group of rows. A shared folder is named after its first group.
-
-    With `split_by_metric`, groups with the same order get separate folders if their metric, curve
-    masking or objective differs. With `split_by_objective`, only their objective does that.
-    """
-    map_ids = [get_map_id(group, split_by_metric) for group in groups]
-    first_groups: dict[str, GroupKey] = {}
-    objectives = defaultdict[str, set[str]](set)
-    for map_id, group in zip(map_ids, groups, strict=True):
-        first_groups.setdefault(map_id, group)
-        objectives[map_id].add(group["objective"])
-    with_several_objectives = {map_id for map_id in objectives if len(objectives[map_id]) > 1}
-    shared_by_objectives: set[str] = set()
-    if with_several_objectives and not (split_by_metric or split_by_objective):
-        shared_by_objectives = _find_shared_maps(run, groups, with_several_objectives)
-
-    ignored_labels = {} if split_by_metric else {"judge": None, "curve_masking": None}
-    named_groups = [
-        {**first_groups[map_id], **ignored_labels} for map_id in dict.fromkeys(reversed(map_ids))
-    ]
-    names = build_group_names(named_groups, stored_settings)
-    folders = []
-    for map_id, group in zip(map_ids, groups, strict=True):
-        title = names[first_groups[map_id]["fingerprint"]].title
-        name = "+".join(map(escape_name, title.split(", ")))
-        if map_id in shared_by_objectives:
-            folders.append(MapFolder(name, None))
-        elif map_id in with_several_objectives:
-            folders.append(MapFolder(f"{name}.{group['objective']}", group["objective"]))
-        else:
-            folders.append(MapFolder(name, group["objective"]))
-    return folders
+def choose_folder(what: str, group: GroupKey, method: Method | None) -> MapFolder:
+    """Return the folder of a group, whose method is None if it cannot be built."""
+    if what == "pairs":
+        is_shared = isinstance(method, BanzhafPairs)
+    else:
+        is_shared = what not in (*KINDS_BY_METRIC, *MASK_KINDS) and _has_one_map(method)
+    objective = None if is_shared else group["objective"]
+    return MapFolder(name_folder(group["method"], objective, get_map_id(what, group)), objective)
 
 
-def get_map_id(group: GroupKey, split_by_metric: bool) -> str:
+def name_folder(method: str, objective: str | None, map_id: str) -> str:
+    """Return a name such as `moxi_fast.insertion-3f2a9c0d11`."""
+    title = escape_name(method) if objective is None else f"{escape_name(method)}.{objective}"
+    return f"{title}-{escape_name(map_id[:ID_LENGTH])}"
+
+
+def get_map_id(what: str, group: GroupKey) -> str:
     """Return the fingerprint that all rows with the same map have in common.
 
     This is normally the fingerprint of the order. An order from another model is not shared with
     that model's rows, because that model may have seen images of another size.
     """
-    if split_by_metric or group["order_model"] is not None:
+    if what in KINDS_BY_METRIC or group["order_model"] is not None:
         return group["fingerprint"]
     return group["order_fingerprint"] or group["fingerprint"]
 
 
-def _find_shared_maps(run: RunDir, groups: Sequence[GroupKey], candidates: set[str]) -> set[str]:
-    """Return the candidate map IDs whose objectives have the same map for every image."""
-    all_map_ids = {group["fingerprint"]: get_map_id(group, False) for group in groups}
-    map_ids = {
-        fingerprint: map_id for fingerprint, map_id in all_map_ids.items() if map_id in candidates
-    }
-    equal: set[str] = set()
-    different: set[str] = set()
-    results = run.map_part_paths(lambda path: _compare_objectives(run, path, map_ids))
-    for equal_in_part, different_in_part in results:
-        equal |= equal_in_part
-        different |= different_in_part
-    return equal - different
-
-
-def _compare_objectives(
-    run: RunDir, path: str, map_ids: Mapping[str, str]
-) -> tuple[set[str], set[str]]:
-    """Return the map IDs whose objectives agree on an image of a file, and those that differ.
-
-    An ID can be in both sets, for different images. Images with a successful row for only one
-    objective do not count.
-    """
-    equal: set[str] = set()
-    different: set[str] = set()
-    rows = _iter_successful_rows(run, posixpath.basename(path), list(map_ids))
-    for _, image_rows in groupby(rows, lambda row: (row["shard"], row["key"])):
-        maps = defaultdict[str, dict[str, list[list[int] | bytes | None]]](dict)
-        for row in image_rows:
-            map_id = map_ids[row["fingerprint"]]
-            maps[map_id][row["objective"]] = [row[column] for column in MAP_COLUMNS]
-        for map_id, maps_by_objective in maps.items():
-            first_map, *other_maps = maps_by_objective.values()
-            if any(other_map != first_map for other_map in other_maps):
-                different.add(map_id)
-            elif other_maps:
-                equal.add(map_id)
-    return equal, different
-
-
-def _iter_successful_rows(
-    run: RunDir, part_name: str, fingerprints: list[str]
-) -> Iterator[GalleryRow]:
-    """Yield the successful rows of a result file that have one of the fingerprints."""
-    columns = ["shard", "key", "fingerprint", "objective", "status", "method_order", *MAP_COLUMNS]
-    value_set = pa.array(fingerprints)
-    for table in run.iter_part_batches(part_name, columns, ROWS_PER_BATCH):
-        has_fingerprint = pc.is_in(table["fingerprint"], value_set=value_set)
-        is_ok = pc.equal(table["status"], "ok")
-        yield from restore_method_orders(table).filter(pc.and_(has_fingerprint, is_ok)).to_pylist()
+def _has_one_map(method: Method | None) -> bool:
+    """Check whether a method is known to give both objectives the same order and heatmap."""
+    if isinstance(method, OwnPlayers):
+        return _has_one_map(method.method)
+    # The methods for pairs walk through their interactions once for each objective.
+    if method is None or isinstance(method, BanzhafPairs | Pairwise):
+        return False
+    traits = MethodTraits(method)
+    if traits.searches or traits.has_separate_orders:
+        return False
+    is_declared = traits.has_separate_orders is False or traits.has_pooled_heatmap is True
+    return (is_declared or not is_plugin(method)) and len(method.objectives) > 1

@@ -20,10 +20,11 @@ from ...inference.players.regions import decode_regions
 
 @dataclass
 class ImageCache:
-    """The readers and regions of one image, which all rows of that image share."""
+    """The readers, regions and encoded photographs of one image, which all its rows share."""
 
     readers: dict[str, RunImageReader] = field(default_factory=dict)
     regions: dict[str, np.ndarray] = field(default_factory=dict)
+    photos: dict[str, Mapping[str, bytes]] = field(default_factory=dict)
 
 
 class RowImages:

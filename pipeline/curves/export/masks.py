@@ -13,9 +13,7 @@ from torch import nn
 from ...analysis.projection import get_original_size, pad_to_resized, project_to_original
 from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...attribution.metrics.curves import FRACTION_TOLERANCE
-from ...data.decoding.exif import UPRIGHT, read_orientation
-from ...data.decoding.images import open_image, read_sample_image
-from ...data.file_types import JPEG_SIGNATURE
+from ...data.decoding.images import read_sample_image
 from ...errors import UsageError
 from ...inference.masking import ImageCoalitions, PixelMasking
 from ...models import Model
@@ -106,7 +104,7 @@ class MaskRenderer(Renderer):
             mask_HW = _project_mask(mask_HW, self._images.read_image(row, cache))
         if self._options.format != "tar":
             return Drawing(mask_HW, facts)
-        return Drawing(mask_HW, facts, self._encode_photo(self._images.read_image(row, cache)))
+        return Drawing(mask_HW, facts, self._encode_photo(row, cache))
 
     def _draw_masked(
         self, row: GalleryRow, cache: ImageCache, regions_hw: np.ndarray, is_visible_N: np.ndarray
@@ -134,16 +132,17 @@ class MaskRenderer(Renderer):
         masked_HWC[is_visible_HW] = _read_pixels(reader)[is_visible_HW]
         return masked_HWC
 
-    def _encode_photo(self, reader: RunImageReader) -> Mapping[str, bytes]:
-        """Return the image under a mask as a member of a tar. An upright JPEG keeps its bytes."""
-        if self._options.size == "input":
-            return encode_member(_restore_pixels(reader.view.image_CHW, reader))
-        sample = reader.view.sample
-        assert sample is not None
-        is_plain = sample.encoded.startswith(JPEG_SIGNATURE) and sample.window is None
-        if is_plain and read_orientation(open_image(sample.encoded), sample.encoded) == UPRIGHT:
-            return {"jpg": sample.encoded}
-        return encode_member(_read_pixels(reader))
+    def _encode_photo(self, row: GalleryRow, cache: ImageCache) -> Mapping[str, bytes]:
+        """Return the image under a mask as a member of a tar. PNG keeps any source's pixels."""
+        reading = self._images.identify_reading(row["fingerprint"])
+        if reading not in cache.photos:
+            reader = self._images.read_image(row, cache)
+            if self._options.size == "input":
+                pixels_HWC = _restore_pixels(reader.view.image_CHW, reader)
+            else:
+                pixels_HWC = _read_pixels(reader)
+            cache.photos[reading] = encode_member(pixels_HWC)
+        return cache.photos[reading]
 
 
 def _count_steps(row: Mapping[str, Any], area_N: np.ndarray, top: Top) -> int:

@@ -1,11 +1,12 @@
 """Select the rows of a run that are exported: one row for each image and folder.
 
-A table has no folders on disk, but uses them in the same way, so that it lists nothing twice.
+A table has no folders on disk, but uses them in the same way, so that it lists nothing twice. The
+selection also says which part of an earlier export it replaces.
 
 The shape suffix R stands for rows, and G for groups of rows.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import chain, groupby
@@ -16,15 +17,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...analysis.statistics.groups import IMAGE_COLUMNS
-from ...attribution.methods.banzhaf_pairs import BanzhafPairs
 from ...core.components import suggest_names
 from ...core.facts import TRANSFORM_KEY
-from ...core.storage import RunDir
+from ...core.storage import RunDir, RunView, open_rows
 from ...core.storage.parts import find_distinct_rows
 from ...errors import RunError, UsageError
 from ...studies.base.titles import GroupKey
 from ..export_options import MASK_KINDS
-from .folders import GROUP_COLUMNS, MapFolder, assign_folders, get_map_id
+from .folders import GROUP_COLUMNS, MapFolder, choose_folder, get_map_id
 from .results import StoredResults
 
 ROWS_PER_BATCH = 64
@@ -44,6 +44,9 @@ class RowSelection:
         groups: The labels of the groups that have a selected and successful row.
         n_maps: The number of selected rows that were successful.
         n_failed: The number of selected rows that failed.
+        only: The requested methods. All are requested if it is empty.
+        own_fingerprints: The results whose maps the selected folders hold.
+        hidden_fingerprints: The results that the directory has, but that `rows=last` leaves out.
     """
 
     run: RunDir
@@ -53,6 +56,24 @@ class RowSelection:
     results: StoredResults
     n_maps: int
     n_failed: int
+    only: Collection[str]
+    own_fingerprints: Collection[str]
+    hidden_fingerprints: Collection[str]
+
+    def covers(self, method: str, fingerprint: str) -> bool:
+        """Check whether this selection replaces what an earlier export has of a result."""
+        if fingerprint in self.own_fingerprints:
+            return True
+        is_requested = not self.only or method in self.only
+        return is_requested and fingerprint not in self.hidden_fingerprints
+
+    def name_own_folders(self) -> dict[tuple[str, str | None], str]:
+        """Return the name of each requested folder, by each of its fingerprints and objectives."""
+        return {
+            (fingerprint, folder.objective): folder.name
+            for (fingerprint, _), folder in self.folders.items()
+            if fingerprint in self.own_fingerprints
+        }
 
     @cached_property
     def images(self) -> list[tuple[str, ...]]:
@@ -139,7 +160,10 @@ def select_rows(
     keys = {(group["fingerprint"], group["objective"]): group for group in labelled}
     results = StoredResults(run, list(keys.values()), plugins)
 
-    folders = _choose_folders(run, what, groups, results)
+    folders = [
+        choose_folder(what, key, results.settings[key["fingerprint"]].method)
+        for key in (keys[group["fingerprint"], group["objective"]] for group in groups)
+    ]
     folder_index_R = _number_folders(folders, groups, only)[group_index_R]
     rank_G = (
         _rank_metrics_for_masks(what, groups, results)
@@ -150,6 +174,10 @@ def select_rows(
     selected_R &= folder_index_R != NOT_EXPORTED
     if what == "pairs":  # Such rows have the pairs of the model on which their order was found.
         selected_R &= np.array([group["order_model"] is None for group in groups])[group_index_R]
+
+    map_ids = {get_map_id(what, key) for key in keys.values() if not only or key["method"] in only}
+    hidden = _list_hidden_groups(run, groups)
+    own = [group for group in (*keys.values(), *hidden) if get_map_id(what, group) in map_ids]
 
     part_ends = np.cumsum([len(summary.is_ok_R) for summary in summaries])
     part_selections = zip(summaries, np.split(selected_R, part_ends[:-1]), strict=True)
@@ -164,7 +192,23 @@ def select_rows(
         results=results,
         n_maps=int((selected_R & is_ok_R).sum()),
         n_failed=int((selected_R & ~is_ok_R).sum()),
+        only=only,
+        own_fingerprints={group["fingerprint"] for group in own},
+        hidden_fingerprints={group["fingerprint"] for group in hidden},
     )
+
+
+def _list_hidden_groups(run: RunDir, visible: Sequence[Row]) -> list[Row]:
+    """List the results of the directory that a restricted view does not show."""
+    if not (isinstance(run, RunView) and run.is_restricted):
+        return []
+    columns = ["fingerprint", "order_fingerprint", "order_model"]
+    by_part = open_rows(run.out, run.kind).map_part_tables(
+        columns, lambda _, table: find_distinct_rows(table, columns)[0]
+    )
+    shown = {group["fingerprint"] for group in visible}
+    distinct = {values for values in chain.from_iterable(by_part) if values[0] not in shown}
+    return [dict(zip(columns, values, strict=True)) for values in distinct]
 
 
 def _summarize_part(name: str, table: pa.Table) -> _PartSummary:
@@ -209,28 +253,6 @@ def _get_preference_key(group: GroupKey) -> tuple[bool, bool, str]:
         group["curve_masking"] != group["masking"],
         group["objective"] != "insertion",
         group["fingerprint"],
-    )
-
-
-def _choose_folders(
-    run: RunDir, what: str, groups: Sequence[Row], results: StoredResults
-) -> list[MapFolder]:
-    """Return the folder of each group. An image's steps differ by metric, and its pairs do not."""
-    if what == "steps":
-        return [MapFolder(f"{x['fingerprint']}.{x['objective']}", x["objective"]) for x in groups]
-    if what == "pairs":
-        folders = []
-        for group in groups:
-            is_shared = isinstance(results.settings[group["fingerprint"]].method, BanzhafPairs)
-            objective = None if is_shared else group["objective"]
-            folders.append(MapFolder(f"{get_map_id(group, False)}.{objective}", objective))
-        return folders
-    return assign_folders(
-        run,
-        run.read_stored_settings(),
-        groups,
-        split_by_metric=what == "overlay",
-        split_by_objective=what in MASK_KINDS,
     )
 
 

@@ -1,77 +1,141 @@
-"""Store maps as one file each, or in Zarr arrays. `MapWriter` can use either sink."""
+"""What `MapWriter` needs of a format, and the format with one file for each map."""
 
-import threading
-from collections import defaultdict
-from collections.abc import Mapping, Sequence
-from functools import partial
+import posixpath
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 import numpy as np
 from PIL import Image
 
-from ...analysis.report.image_reader import GalleryRow
 from ...core.storage import Storage
 from ...core.storage.written_files import ForeignFileError
 from ...core.system.file_names import escape_name, key_to_path, shard_to_name
 from ...core.system.retry import call_with_retries
 from ...data.encoding import encode_npy, encode_png
-from ...errors import UsageError
 from ...migrations.records import find_escaped_map
-from .index import OTHER_DESTINATION_HINT, IndexEntry, MapIndex
+from .destination import delete_files, find_existing, remove_temporary_files
+from .drawing import Drawing
+from .index import DRAWN_COLUMNS, IndexEntry, get_slot
 from .write_errors import wrap_write_errors
 
-CHUNK_BYTES = 4_000_000
-"""The target size of a Zarr chunk. A chunk always contains at least one map."""
-IMAGE_ARRAYS = ("shard", "key")
-"""The arrays of a Zarr group that identify the image of each map."""
 PNG_MODES_BY_CHANNELS = {1: "L", 2: "LA", 3: "RGB", 4: "RGBA"}
 PNG_CHANNELS = (1, 3)
 """The numbers of a model's channels with which its images are written as PNG."""
 
-PendingMap = tuple[IndexEntry, np.ndarray]
+Slot = tuple[str, str]
+"""The result of `get_slot`."""
 
 
-class FileSink:
-    """Writes each map at once to `<to>/<folder>/<shard>/<key>.npy` or `.png`, from any thread."""
+class Sink(ABC):
+    """Stores the maps of an export, one shard after another. Only `prepare` runs in threads."""
 
-    def __init__(self, destination: Storage, extension: str):
+    def __init__(self, destination: Storage):
         self._destination = destination
-        self._extension = extension
+        self._existing: set[str] = set()
+        self._replaceable: set[str] = set()
 
-    def choose_path(self, row: GalleryRow, index: MapIndex) -> str:
-        """Return the path of a row's map, relative to the destination.
+    @abstractmethod
+    def plan(
+        self, entries: Sequence[IndexEntry], stored: Mapping[Slot, IndexEntry]
+    ) -> list[IndexEntry]:
+        """Give the entries of a shard their paths and places. Their paths are their folders."""
 
-        A map that was exported keeps its path. `index` must be opened at the row's shard.
-        """
-        directory = f"{row['folder']}/{shard_to_name(row['shard'])}"
-        is_exported = partial(index.get_entry, key=row["key"])
-        existing = find_escaped_map(
-            directory, escape_name(row["key"]), self._extension, is_exported
-        )
-        return existing or f"{directory}/{key_to_path(row['key'])}.{self._extension}"
+    @abstractmethod
+    def prepare(self, entry: IndexEntry, drawing: Drawing) -> Any:
+        """Do the slow part of storing a map, and return the rest for `put`."""
 
-    def put(self, entry: IndexEntry, values: np.ndarray) -> list[IndexEntry]:
-        """Write one map, and return its entry with the size of the file."""
-        content = encode_npy(values) if self._extension == "npy" else _encode_png(values)
-        destination, path = self._destination, self._destination.path(entry.path)
-        with wrap_write_errors(destination, path):
-            # The index is the receipt of a map, but it lacks the last maps of a killed export.
-            is_unlisted = not entry.size and destination.fs.isfile(path)
-            if is_unlisted and destination.fs.cat_file(path) != content:
-                raise ForeignFileError(destination.location(entry.path))
-            call_with_retries(lambda: destination.overwrite(path, content))
-        return [entry._replace(size=len(content))]
-
-    def remove(self, entry: IndexEntry) -> None:
-        """Delete the file of a map."""
-        self._destination.delete(self._destination.path(entry.path))
+    @abstractmethod
+    def put(self, entry: IndexEntry, prepared: Any) -> list[IndexEntry]:
+        """Take the next map, or None if it was not drawn. Return the entries now on storage."""
 
     def flush(self) -> list[IndexEntry]:
-        """Return no entries, because this sink buffers nothing."""
+        """Write all buffered maps, and return their entries."""
         return []
 
     def finish(self) -> None:
-        """Do nothing, because files need no clean-up at the end of an export."""
+        """Clean up after the last shard."""
+
+    def select_present(self, entries: Sequence[IndexEntry]) -> list[IndexEntry]:
+        """Return the entries whose maps exist."""
+        existing = find_existing(self._destination, (entry.path for entry in entries))
+        return [entry for entry in entries if entry.path in existing]
+
+    def select_current(
+        self, planned: Sequence[IndexEntry], stored: Mapping[Slot, IndexEntry]
+    ) -> dict[Slot, IndexEntry]:
+        """Return the planned entries whose maps are up to date, with what drawing has added."""
+        current = {}
+        for entry in planned:
+            old = stored.get(get_slot(entry))
+            if old and (old.row_hash, old.place) == (entry.row_hash, entry.place):
+                drawn = {name: getattr(old, name) for name in ("size", *DRAWN_COLUMNS)}
+                current[get_slot(entry)] = entry._replace(**drawn)
+        return current
+
+    def claim(self, missing: Sequence[IndexEntry], unchecked: Sequence[IndexEntry]) -> set[Slot]:
+        """Return the missing maps whose files are new, and may be deleted after a kill.
+
+        Of the files that exist, only those of `unchecked` may be replaced.
+        """
+        self._existing = find_existing(self._destination, (entry.path for entry in missing))
+        self._replaceable = {entry.path for entry in unchecked}
+        return {get_slot(entry) for entry in missing if entry.path not in self._existing}
+
+    def remove(self, paths: Collection[str]) -> None:
+        """Delete the files from which a shard no longer has any map."""
+        delete_files(self._destination, paths)
+
+    def discard(self, paths: Collection[str]) -> None:
+        """Delete the files that were claimed, but not finished."""
+        remove_temporary_files(self._destination, set(map(posixpath.dirname, paths)))
+        delete_files(self._destination, find_existing(self._destination, paths))
+
+    def _write_file(self, name: str, content: bytes) -> None:
+        """Write a file unless it has this content, or raise `UsageError` if it is the user's."""
+        destination, path = self._destination, self._destination.path(name)
+        with wrap_write_errors(destination, path):
+            if name in self._existing:
+                if destination.read_with_retries(path) == content:
+                    return
+                if name not in self._replaceable:
+                    raise ForeignFileError(destination.location(name))
+            call_with_retries(lambda: destination.overwrite(path, content))
+
+
+class FileSink(Sink):
+    """Writes each map to `<to>/<folder>/<shard>/<key>.npy` or `.png`."""
+
+    def __init__(self, destination: Storage, extension: str):
+        super().__init__(destination)
+        self._extension = extension
+
+    def plan(
+        self, entries: Sequence[IndexEntry], stored: Mapping[Slot, IndexEntry]
+    ) -> list[IndexEntry]:
+        """Give each entry the path of its file."""
+        return [entry._replace(path=self._choose_path(entry, stored)) for entry in entries]
+
+    def prepare(self, entry: IndexEntry, drawing: Drawing) -> int:
+        """Write one map, and return the size of its file."""
+        encode = encode_npy if self._extension == "npy" else _encode_png
+        content = encode(drawing.values)
+        self._write_file(entry.path, content)
+        return len(content)
+
+    def put(self, entry: IndexEntry, prepared: int | None) -> list[IndexEntry]:
+        """Return the entry of a written map with its size."""
+        return [] if prepared is None else [entry._replace(size=prepared)]
+
+    def _choose_path(self, entry: IndexEntry, stored: Mapping[Slot, IndexEntry]) -> str:
+        directory = f"{entry.path}/{shard_to_name(entry.shard)}"
+        existing = find_escaped_map(
+            directory,
+            escape_name(entry.key),
+            self._extension,
+            lambda path: (entry.key, path) in stored,
+        )
+        return existing or f"{directory}/{key_to_path(entry.key)}.{self._extension}"
 
 
 def encode_member(values: np.ndarray, prefix: str = "") -> dict[str, bytes]:
@@ -89,131 +153,3 @@ def _encode_png(values: np.ndarray) -> bytes:
     levels = (values.clip(0, 1) * 255).round().astype(np.uint8)
     height, width = levels.shape[:2]
     return encode_png(Image.frombytes(mode, (width, height), levels.tobytes()))
-
-
-class ZarrSink:
-    """Buffers maps and writes them in chunks to `<to>/<folder>.zarr`. It is thread-safe.
-
-    Each Zarr group has an array of maps with shape (images, H, W), and the `IMAGE_ARRAYS`. A map
-    keeps its slot in the array when it is drawn again. Slots that a killed export has filled
-    without recording them in the index are overwritten.
-    """
-
-    def __init__(self, destination: Storage, array_name: str, index: MapIndex):
-        self._destination = destination
-        self._array_name = array_name
-        self._n_used_slots = index.prune_and_count_slots()
-        self._groups: dict[str, Any] = {}
-        self._pending = defaultdict[str, list[PendingMap]](list)
-        self._lock = threading.Lock()
-
-    def choose_path(self, row: GalleryRow, index: MapIndex) -> str:
-        """Return the path of the Zarr group for a row's map, relative to the destination."""
-        return f"{row['folder']}.zarr"
-
-    def put(self, entry: IndexEntry, values: np.ndarray) -> list[IndexEntry]:
-        """Buffer one map, write the buffer if it fills a chunk, and return the written entries.
-
-        An entry whose `place` is None gets the next slot.
-
-        Raises:
-            UsageError: If the maps of one group have different shapes.
-        """
-        entry = entry._replace(size=values.nbytes)
-        with self._lock:
-            if entry.place is None:
-                entry = entry._replace(place=self._n_used_slots[entry.path])
-                self._n_used_slots[entry.path] += 1
-            self._pending[entry.path].append((entry, values))
-            if len(self._pending[entry.path]) < _count_maps_per_chunk(values):
-                return []
-            return self._write_pending(entry.path)
-
-    def remove(self, entry: IndexEntry) -> None:
-        """Empty the slot of a map, and clear its shard and key."""
-        # Zarr rewrites whole chunks, so a concurrent write to the same chunk would undo this one.
-        with self._lock:
-            group = self._open_group(entry.path)
-            group[self._array_name][entry.place] = group[self._array_name].fill_value
-            for name in IMAGE_ARRAYS:
-                group[name][entry.place] = ""
-
-    def flush(self) -> list[IndexEntry]:
-        """Write all buffered maps, and return their entries."""
-        with self._lock:
-            return [entry for path in list(self._pending) for entry in self._write_pending(path)]
-
-    def finish(self) -> None:
-        """Shrink the opened arrays to their used slots, dropping leftovers of a killed export."""
-        for path, group in self._groups.items():
-            for name in (self._array_name, *IMAGE_ARRAYS):
-                array = group[name]
-                array.resize((self._n_used_slots[path], *array.shape[1:]))
-
-    def _write_pending(self, path: str) -> list[IndexEntry]:
-        """Write the buffered maps of one group and return their entries. The lock must be held."""
-        pending = sorted(self._pending.pop(path), key=lambda item: item[0].place or 0)
-        entries = [entry for entry, _ in pending]
-        maps = [values for _, values in pending]
-        with wrap_write_errors(self._destination, path):
-            group = self._open_group(path, example=maps[0])
-            _check_shapes(path, group[self._array_name].shape[1:], pending)
-            columns = {self._array_name: np.stack(maps)}
-            for name in IMAGE_ARRAYS:
-                columns[name] = np.array([getattr(entry, name) for entry in entries], object)
-            _write_slots(group, np.array([entry.place for entry in entries]), columns)
-        return entries
-
-    def _open_group(self, path: str, example: np.ndarray | None = None) -> Any:
-        """Open a Zarr group once. If it has no arrays yet, create them for maps like `example`.
-
-        No arrays are created if `example` is None, or if the group was opened before.
-        """
-        if path not in self._groups:
-            import zarr
-
-            group = zarr.open_group(f"{self._destination.out.rstrip('/')}/{path}", mode="a")
-            if example is not None and self._array_name not in group:
-                for name in IMAGE_ARRAYS:
-                    group.create_array(name, shape=(0,), chunks=(4096,), dtype=str, overwrite=True)
-                group.create_array(
-                    self._array_name,
-                    shape=(0, *example.shape),
-                    chunks=(_count_maps_per_chunk(example), *example.shape),
-                    dtype=example.dtype,
-                    fill_value=np.nan if example.dtype.kind == "f" else -1,
-                    dimension_names=("image", "y", "x"),
-                )
-            self._groups[path] = group
-        return self._groups[path]
-
-
-def _count_maps_per_chunk(example: np.ndarray) -> int:
-    """Return how many maps of this size make up a chunk."""
-    return max(1, CHUNK_BYTES // example.nbytes)
-
-
-def _check_shapes(path: str, shape: tuple[int, ...], pending: Sequence[PendingMap]) -> None:
-    """Raise `UsageError` if a map does not have the shape of the maps in its array."""
-    for entry, values in pending:
-        if values.shape != shape:
-            expected_size = "x".join(map(str, shape))
-            actual_size = "x".join(map(str, values.shape))
-            raise UsageError(
-                f"format=zarr: The array {path} contains maps of size {expected_size}, but the "
-                f"image {entry.key} of {entry.shard} has size {actual_size}. Use format=npy or "
-                f"size=input, {OTHER_DESTINATION_HINT}."
-            )
-
-
-def _write_slots(group: Any, slots: np.ndarray, columns: Mapping[str, np.ndarray]) -> None:
-    """Write values into the sorted slots of a group's arrays, one slice per consecutive range."""
-    gap_positions = np.flatnonzero(np.diff(slots) != 1) + 1
-    for positions in np.split(np.arange(len(slots)), gap_positions):
-        start = int(slots[positions[0]])
-        end = int(slots[positions[-1]]) + 1
-        for name, column in columns.items():
-            array = group[name]
-            if array.shape[0] < end:
-                array.resize((end, *array.shape[1:]))
-            array[start:end] = column[positions]

@@ -4,32 +4,26 @@ The suffix R counts stored rows, and X the rows of a tidy table. docs/exports.md
 columns.
 """
 
-import io
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from fnmatch import filter as match_names
+from collections.abc import Callable, Iterator, Mapping
 from functools import cache
-from itertools import chain, count
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from ...attribution.methods.pairs.details import PairDetails
-from ...core.storage import Storage
 from ...core.storage.parts import find_distinct_rows
+from ...core.system.share_links import hide_links
 from ..analysis.step_blocks import ALIGNMENT_COLUMNS, align_with_curves, iter_step_blocks
 from ..stored_gains import read_pair_interactions
 from .boxes import BOX_COLUMNS, UNKNOWN, BoxFinder, RowBoxes
 from .results import CLASS_COLUMNS
 from .selection import RowSelection
-from .write_errors import wrap_write_errors, write_file
 
 ROWS_PER_READ = {"steps": 4096, "pairs": 1024}
 MAX_BATCH_LENGTH = 1 << 18
 """The number of steps or pairs that are built at once, unless a single image has more."""
-BYTES_PER_FILE = 100_000_000
 SIDES = ("left", "top", "right", "bottom")
 
 
@@ -94,37 +88,6 @@ def iter_batches(
             yield pa.table({name: columns[name] for name in SCHEMAS[what].names})
         report_progress(n_read)
     finder.warn_of_missing_boxes()
-
-
-def write_batches(
-    what: str, batches: Iterable[pa.Table], storage: Storage, folder: Sequence[str]
-) -> tuple[int, int]:
-    """Replace the files `<folder>/<what>-00000.parquet` and so on. Return their rows and bytes."""
-    pattern = f"{what}-{'[0-9]' * 5}.parquet"
-    storage.written_files.check_replaceable(["/".join([*folder, pattern])])
-    for name in match_names(storage.list_names(*folder), pattern):
-        with wrap_write_errors(storage, name):
-            storage.remove(storage.path(*folder, name))
-    n_rows = n_bytes = 0
-    remaining = iter(batches)
-    for number, first in zip(count(), remaining):
-        buffer = io.BytesIO()
-        # Without Arrow's schema, readers get plain texts.
-        with pq.ParquetWriter(
-            buffer,
-            first.schema,
-            compression="zstd",
-            use_dictionary=[x.name for x in first.schema if x.type != pa.float32()],  # type: ignore[arg-type]
-            store_schema=False,
-        ) as writer:
-            for batch in chain([first], remaining):
-                writer.write_table(batch)
-                n_rows += len(batch)
-                if buffer.tell() > BYTES_PER_FILE:
-                    break
-        write_file(storage, storage.path(*folder, f"{what}-{number:05}.parquet"), buffer.getvalue())
-        n_bytes += buffer.getbuffer().nbytes
-    return n_rows, n_bytes
 
 
 def _build_steps(rows: pa.Table, selection: RowSelection, boxes: RowBoxes) -> dict[str, Any]:
@@ -214,15 +177,18 @@ def _repeat_row_columns(
     rows: pa.Table, selection: RowSelection, boxes: RowBoxes, row_X: np.ndarray
 ) -> dict[str, pa.Array]:
     """Return the columns that are equal for all steps or pairs of a stored row."""
-    stored = ("dataset", "shard", "key", "fingerprint", *CLASS_COLUMNS)
-    columns = {name: rows[name].combine_chunks() for name in stored}
+    columns = {name: rows[name].combine_chunks() for name in ("key", "fingerprint", *CLASS_COLUMNS)}
     columns["image_height"], columns["image_width"] = map(_convert_unknown_to_null, boxes.size_R2.T)
 
     def describe_group(fingerprint: str, objective: str) -> Mapping[str, Any]:
         shown = selection.folders[fingerprint, objective].objective
         return selection.results.names[fingerprint, objective] | {"objective": shown}
 
+    def describe_source(dataset: str, shard: str) -> Mapping[str, Any]:
+        return hide_links({"dataset": dataset, "shard": shard})
+
     for inputs, describe in (
+        (["dataset", "shard"], describe_source),
         (["fingerprint", "objective"], describe_group),
         (["fingerprint", *CLASS_COLUMNS], selection.results.name_classes),
     ):

@@ -1,105 +1,114 @@
-"""Write masks or masked images as WebDataset tars, with one series of tars for each folder."""
+"""Store masks or masked images as WebDataset tars, with a series for each folder and shard."""
 
-import io
 import json
-from collections import Counter, defaultdict
-from collections.abc import Iterable
-from contextlib import closing
-from operator import attrgetter
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from tempfile import SpooledTemporaryFile
+from typing import Any
 
+import pyarrow as pa
 import webdataset
 
 from ...core.storage import Storage
-from ...core.system.threads import map_ahead
-from .drawing import Renderer
-from .index import FILE_COLUMNS, IndexEntry, MapIndex
-from .selection import Row
-from .sinks import encode_member
-from .write_errors import wrap_write_errors, write_file
-from .writing import ProgressCallback, build_entry
+from ...core.system.credentials import hash_text
+from ...core.system.file_names import shard_to_name
+from .drawing import Drawing
+from .index import FILE_COLUMNS, MASK_SCHEMA, IndexEntry, get_slot
+from .sinks import Sink, Slot, encode_member
 
-MAX_BUFFERED_BYTES = 256_000_000
-"""When the samples of all folders have this size, those of the largest folder become a tar."""
+SAMPLES_PER_TAR = 250
+MAX_BUFFERED_BYTES = 4_000_000
+"""A larger tar waits on the local disk until it is complete."""
+MAX_SHARD_NAME_LENGTH = 40
+"""A longer name is replaced by its hash, so that the name of a tar fits every file system."""
+_UNKNOWN_BY_TYPE = {pa.int64(): -1, pa.string(): ""}
+_UNKNOWN_VALUES = {column.name: _UNKNOWN_BY_TYPE.get(column.type) for column in MASK_SCHEMA}
+"""Hugging Face's loader takes the type of each value from the first samples, and null has none."""
 
-Sample = tuple[IndexEntry, dict[str, bytes]]
+Members = dict[str, bytes]
 
 
-class TarWriter:
-    """Writes masks or masked images as WebDataset tars, with the same counters as `MapWriter`.
+@dataclass
+class _OpenTar:
+    """A tar that is being filled, with the entries of its samples."""
 
-    A tar cannot be updated, so all tars of an earlier export are replaced.
-    """
+    file: Any
+    writer: Any
+    entries: list[IndexEntry] = field(default_factory=list)
 
-    n_existing = 0
 
-    def __init__(self, renderer: Renderer, index: MapIndex, destination: Storage):
-        self._renderer = renderer
-        self._index = index
-        self._destination = destination
-        self._pending = defaultdict[str, list[Sample]](list)
-        self._pending_bytes = Counter[str]()
-        self._n_tars = Counter[str]()
-        self.n_written = 0
-        self.total_bytes = 0
-        self.problems: list[str] = []
+class TarSink(Sink):
+    """Writes `<to>/<folder>-<shard>-<number>.tar`, in which all samples have the same members."""
 
-    def run(
-        self, images: Iterable[list[Row]], workers: int, report_progress: ProgressCallback
-    ) -> None:
-        """Write a sample for each successful row. `images` holds the rows of each image."""
-        self._remove_earlier_tars()
-        with closing(map_ahead(self._encode_image, images, workers)) as results:
-            for samples in results:
-                for entry, members in samples:
-                    self._pending[entry.path].append((entry, members))
-                    self._pending_bytes[entry.path] += entry.size
-                if self._pending_bytes.total() > MAX_BUFFERED_BYTES:
-                    self._write_tar(self._pending_bytes.most_common(1)[0][0])
-                report_progress(len(samples))
-        for folder in list(self._pending):
-            self._write_tar(folder)
+    def __init__(self, destination: Storage):
+        super().__init__(destination)
+        self._open_tars: dict[str, _OpenTar] = {}
 
-    def _remove_earlier_tars(self) -> None:
-        paths = set()
-        for entry in self._index.iter_entries():
-            paths.add(entry.path)
-            self._index.remove(entry)
-        for path in paths:
-            with wrap_write_errors(self._destination, path):
-                self._destination.delete(self._destination.path(path))
-        self._index.save()
+    def plan(
+        self, entries: Sequence[IndexEntry], stored: Mapping[Slot, IndexEntry]
+    ) -> list[IndexEntry]:
+        """Give each entry the next place in the tars of its folder."""
+        planned, n_samples = [], Counter[str]()
+        for entry in entries:
+            number, place = divmod(n_samples[entry.path], SAMPLES_PER_TAR)
+            n_samples[entry.path] += 1
+            if len((shard := shard_to_name(entry.shard)).encode()) > MAX_SHARD_NAME_LENGTH:
+                shard = hash_text(entry.shard)
+            planned.append(
+                entry._replace(path=f"{entry.path}-{shard}-{number:05}.tar", place=place)
+            )
+        return planned
 
-    def _encode_image(self, rows: list[Row]) -> list[Sample]:
-        """Return the samples of one image, whose entries have their folder as `path`."""
-        samples = []
-        for row, drawing in self._renderer.image([row for row in rows if row["status"] == "ok"]):
-            if isinstance(drawing, ValueError):
-                self.problems.append(str(drawing))
-                continue
-            entry = build_entry(row, row["folder"], None)._replace(**drawing.facts)
-            record = {x: value for x, value in entry._asdict().items() if x not in FILE_COLUMNS}
-            members = encode_member(drawing.values, "mask." if drawing.photo else "")
-            members |= {**drawing.photo, "json": json.dumps(record).encode()}
-            if (label := entry.prediction if entry.label is None else entry.label) is not None:
-                members["cls"] = str(label).encode()
-            samples.append((entry._replace(size=sum(map(len, members.values()))), members))
-        return samples
+    def select_current(
+        self, planned: Sequence[IndexEntry], stored: Mapping[Slot, IndexEntry]
+    ) -> dict[Slot, IndexEntry]:
+        """Return the entries of the tars in which nothing changes, not even a name."""
+        current = super().select_current(planned, stored)
+        changed = {entry.path for entry in planned if get_slot(entry) not in current}
+        changed |= {entry.path for slot, entry in stored.items() if current.get(slot) != entry}
+        return {slot: entry for slot, entry in current.items() if entry.path not in changed}
 
-    def _write_tar(self, folder: str) -> None:
-        """Write the buffered samples of a folder as its next tar, and add them to the index."""
-        number = self._n_tars[folder]
-        name = f"{folder}-{number:06}.tar"
-        entries, buffer = [], io.BytesIO()
-        with webdataset.TarWriter(buffer, mtime=0) as tar:  # type: ignore[attr-defined]
-            for place, (entry, members) in enumerate(self._pending.pop(folder)):
-                # An image's own key may have dots, at which WebDataset would split it.
-                tar.write({"__key__": f"{number:06}-{place:06}", **members})
-                entries.append(entry._replace(path=name, place=place))
-        write_file(self._destination, self._destination.path(name), buffer.getvalue())
-        for entry in sorted(entries, key=attrgetter("shard")):
-            self._index.open_shard(entry.shard)
-            self._index.add(entry)
-        self._index.save()
-        self._n_tars[folder] += 1
-        self.n_written += len(entries)
-        self.total_bytes += self._pending_bytes.pop(folder)
+    def prepare(self, entry: IndexEntry, drawing: Drawing) -> Members:
+        """Return the members of a sample."""
+        record = {
+            name: _UNKNOWN_VALUES[name] if value is None else value
+            for name, value in entry._asdict().items()
+            if name not in FILE_COLUMNS
+        }
+        label = record["prediction" if entry.label is None else "label"]
+        members = encode_member(drawing.values, "mask." if drawing.photo else "")
+        return members | {
+            **drawing.photo,
+            "json": json.dumps(record).encode(),
+            "cls": str(label).encode(),
+        }
+
+    def put(self, entry: IndexEntry, prepared: Members | None) -> list[IndexEntry]:
+        """Add a sample to its tar, and write the tar if this is its last place."""
+        if prepared is not None:
+            if entry.path not in self._open_tars:
+                file = SpooledTemporaryFile(MAX_BUFFERED_BYTES)  # noqa: SIM115
+                writer = webdataset.TarWriter(file, mtime=0)  # type: ignore[attr-defined]
+                self._open_tars[entry.path] = _OpenTar(file, writer)
+            tar = self._open_tars[entry.path]
+            # An image's own key may have dots, at which WebDataset would split it.
+            key = hash_text(json.dumps([entry.shard, entry.key]))
+            tar.writer.write({"__key__": key, **prepared})
+            size = sum(map(len, prepared.values()))
+            tar.entries.append(entry._replace(place=len(tar.entries), size=size))
+        if entry.place == SAMPLES_PER_TAR - 1 and entry.path in self._open_tars:
+            return self._write_tar(entry.path)
+        return []
+
+    def flush(self) -> list[IndexEntry]:
+        """Write the last tar of each folder, and return the entries."""
+        return [entry for path in list(self._open_tars) for entry in self._write_tar(path)]
+
+    def _write_tar(self, path: str) -> list[IndexEntry]:
+        tar = self._open_tars.pop(path)
+        with tar.file:
+            tar.writer.close()
+            tar.file.seek(0)
+            self._write_file(path, tar.file.read())
+        return tar.entries

@@ -1,117 +1,146 @@
-"""Draw and write the missing maps of a run, shard by shard and a few images at a time."""
+"""Make the maps of a destination equal to those of the selected rows, shard by shard."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
-from itertools import groupby
+from typing import Any
 
-from ...core.storage import OutdatedRows
 from ...core.system.threads import map_ahead
 from .drawing import Drawing, Renderer
-from .index import DRAWN_COLUMNS, IndexEntry, MapIndex
-from .selection import Row
-from .sinks import FileSink, ZarrSink
+from .index import IndexEntry, MapIndex, get_slot
+from .journal import Journal, ShardProgress
+from .selection import Row, RowSelection
+from .sinks import Sink
+from .spool import RowSpool, spool_rows
 
 ProgressCallback = Callable[[int], None]
 """A function that receives the number of maps that were finished since its last call."""
 
 
 class MapWriter:
-    """Brings an export up to date: it draws the maps that the index lacks, and records them.
+    """Brings the part of an export that a selection covers up to date, in any format.
 
-    `n_existing` counts the maps that were up to date, and `total_bytes` includes them. `problems`
-    has an error message for each map that could not be drawn.
+    Attributes:
+        n_maps: The number of selected maps that exist. `total_bytes` is their size.
+        n_written: The number of maps that were missing or outdated, and have been written.
+        problems: An error message for each map that could not be drawn.
     """
 
-    def __init__(self, renderer: Renderer, index: MapIndex, sink: FileSink | ZarrSink):
+    def __init__(
+        self,
+        selection: RowSelection,
+        renderer: Renderer,
+        index: MapIndex,
+        sink: Sink,
+        workers: int,
+    ):
+        self._selection = selection
         self._renderer = renderer
         self._index = index
+        self._journal = Journal(index.destination)
         self._sink = sink
-        self.n_existing = 0
-        self.n_written = 0
-        self.total_bytes = 0
+        self._workers = workers
+        self.n_maps = self.n_written = self.total_bytes = 0
         self.problems: list[str] = []
 
-    def remove_outdated_maps(self, outdated: OutdatedRows) -> None:
-        """Delete the maps that an earlier export drew from rows that are now outdated."""
-        for entry in self._index.iter_entries():
-            if outdated.includes(entry.dataset, entry.shard, entry.key, entry.fingerprint):
-                self._sink.remove(entry)
-                self._index.remove(entry)
-        self._index.save()
-
     def run(
-        self, images: Iterable[list[Row]], workers: int, report_progress: ProgressCallback
+        self,
+        indexed_shards: Sequence[str],
+        kept_names: Mapping[str, str],
+        report_progress: ProgressCallback,
     ) -> None:
-        """Write the missing and outdated maps, and delete the maps of rows that have failed.
+        """Write the missing and outdated maps, and delete those that no row has any more.
 
-        The index is saved even after an error or an interrupt, so that the export can resume.
-
-        `images` holds the rows of each image. Images of the same shard should be adjacent.
+        `indexed_shards` are the shards that the index lists. `kept_names` has the names under
+        which an earlier release has written some folders. After an error or an interrupt, the index
+        has all finished maps.
         """
-        try:
-            for shard, shard_images in groupby(images, lambda rows: rows[0]["shard"]):
-                self._index.open_shard(shard)
-                missing = self._iter_missing(shard_images, report_progress)
-                with closing(map_ahead(self._write_image, missing, workers)) as results:
-                    for n_maps, entries in results:
-                        self._record(entries)
-                        report_progress(n_maps)
-                self._record(self._sink.flush())
-        finally:
-            self._index.save()
+        if progress := self._journal.read():
+            self._conclude_shard(progress, self._index.read(progress.shard))
+            indexed_shards = [*indexed_shards, progress.shard]
+        self._journal.clear()
+        rows = (
+            row | {"folder": kept_names.get(row["folder"], row["folder"])}
+            for image_rows in self._renderer.iter_images()
+            for row in image_rows
+            if row["status"] == "ok"
+        )
+        with spool_rows(rows) as spool:
+            for shard in sorted({*indexed_shards, *spool.list_shards()}):
+                self._update_shard(shard, spool, report_progress)
         self._sink.finish()
 
-    def _iter_missing(
-        self, images: Iterable[list[Row]], report_progress: ProgressCallback
-    ) -> Iterator[list[Row]]:
-        """Yield each image's rows whose maps must be drawn, with the new index entry as "entry".
+    def _update_shard(self, shard: str, spool: RowSpool, report_progress: ProgressCallback) -> None:
+        listed = self._index.read(shard)
+        covered = [entry for entry in listed if self._covers(entry)]
+        others = self._sink.select_present([entry for entry in listed if not self._covers(entry)])
+        stored = {get_slot(entry): entry for entry in self._sink.select_present(covered)}
+        planned = self._sink.plan(spool.list_entries(shard), stored)
+        current = self._sink.select_current(planned, stored)
+        missing = [entry for entry in planned if get_slot(entry) not in current]
+        report_progress(len(current))
 
-        Images without such rows are skipped, and maps that are up to date are counted. For a failed
-        row, any stored map and its index entry are deleted.
-        """
-        for rows in images:
-            missing_rows = []
-            n_up_to_date = 0
-            for row in rows:
-                path = self._sink.choose_path(row, self._index)
-                stored_entry = self._index.get_entry(path, row["key"])
-                if row["status"] != "ok":
-                    if stored_entry is not None:  # The map belongs to a row that was replaced.
-                        self._sink.remove(stored_entry)
-                        self._index.remove(stored_entry)
-                    continue
-                entry = build_entry(row, path, stored_entry)
-                if entry == stored_entry:
-                    n_up_to_date += 1
-                    self.total_bytes += entry.size
-                else:
-                    missing_rows.append(row | {"entry": entry})
-            self.n_existing += n_up_to_date
-            report_progress(n_up_to_date)
-            if missing_rows:
-                yield missing_rows
+        # A map of an earlier release stays until it has been compared with a new drawing.
+        unchecked = [
+            old
+            for new in missing
+            if (old := stored.get(get_slot(new))) and old.row_hash is None and old.place is None
+        ]
+        remaining = [*others, *current.values(), *unchecked]
+        self._sink.remove({entry.path for entry in covered} - {entry.path for entry in remaining})
+        progress = ShardProgress(shard, self._sink.claim(missing, unchecked), [])
+        try:
+            if missing:
+                self._journal.begin(shard, progress.claimed)
+                wanted = (None if get_slot(entry) in current else entry for entry in planned)
+                self._write_maps(spool.iter_images(shard, wanted), progress, report_progress)
+        finally:
+            if missing or set(remaining) != set(listed):
+                self._conclude_shard(progress, remaining)
+        maps = [*current.values(), *progress.finished]
+        self.n_maps += len(maps)
+        self.total_bytes += sum(entry.size for entry in maps)
+        known = {(get_slot(entry), entry.content) for entry in unchecked}
+        self.n_written += sum(
+            (get_slot(entry), entry.content) not in known for entry in progress.finished
+        )
 
-    def _write_image(self, rows: list[Row]) -> tuple[int, list[IndexEntry]]:
-        """Draw and store an image's maps. Return their number, and the entries now on storage."""
-        entries: list[IndexEntry] = []
+    def _covers(self, entry: IndexEntry) -> bool:
+        return self._selection.covers(entry.method, entry.fingerprint)
+
+    def _write_maps(
+        self,
+        images: Iterable[list[Row]],
+        progress: ShardProgress,
+        report_progress: ProgressCallback,
+    ) -> None:
+        """Draw the rows of some images in threads, and add the written entries to `progress`."""
+        with closing(map_ahead(self._draw_image, images, self._workers)) as results:
+            for drawn in results:
+                finished = [entry for item in drawn for entry in self._sink.put(*item)]
+                progress.finished.extend(finished)
+                self._journal.add(finished)
+                report_progress(len(drawn))
+        progress.finished.extend(self._sink.flush())
+
+    def _draw_image(self, rows: list[Row]) -> list[tuple[IndexEntry, Any]]:
+        """Return the entry of each row with its prepared map, which is None after a problem."""
+        drawn = []
         for row, result in self._renderer.image(rows):
             if isinstance(result, Drawing):
-                entries += self._sink.put(row["entry"]._replace(**result.facts), result.values)
+                entry = row["entry"]._replace(**result.facts)
+                drawn.append((entry, self._sink.prepare(entry, result)))
             else:
                 self.problems.append(str(result))
-        return len(rows), entries
+                drawn.append((row["entry"], None))
+        return drawn
 
-    def _record(self, entries: Iterable[IndexEntry]) -> None:
-        """Add written maps to the index and to the counters."""
-        for entry in entries:
-            self._index.add(entry)
-            self.n_written += 1
-            self.total_bytes += entry.size
-
-
-def build_entry(row: Row, path: str, stored_entry: IndexEntry | None) -> IndexEntry:
-    """Return the index entry for a row's map, keeping what drawing has added to a stored entry."""
-    columns = {x: row[x] for x in IndexEntry._fields if x in row and x not in DRAWN_COLUMNS}
-    if stored_entry is None:
-        return IndexEntry(**columns, path=path, place=None, size=0)
-    return stored_entry._replace(**columns)
+    def _conclude_shard(self, progress: ShardProgress, earlier: Sequence[IndexEntry]) -> None:
+        """Write the index of a shard, and delete the files that were begun but not finished."""
+        entries = {
+            get_slot(entry): entry for entry in earlier if get_slot(entry) not in progress.claimed
+        }
+        entries |= {get_slot(entry): entry for entry in progress.finished}
+        unfinished = {path for _, path in progress.claimed} - {path for _, path in entries}
+        self._sink.discard(unfinished)
+        self._index.write(progress.shard, entries.values())
+        self._journal.clear()

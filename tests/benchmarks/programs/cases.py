@@ -127,6 +127,7 @@ FAST_CASES = [
     Case("nights --nights 1", "| 5 points | 500 | 10 | #% | #%"),
     Case("large_intervals --trials 1", "skewed clusters of 1 to 4: mean #% of 1"),
     Case("large_schedule", "11,996 images are done, and 4 were given up.", {".N_IMAGES": 12_000}),
+    Case("large_export --images 200", "200 images: # s"),
     Case("resume 100 run", "100 images, 800 of 800 rows in 1 parts"),
     Case(
         "moxi --every 196 --rounds 1 --device cpu --objective insertion",

@@ -3,7 +3,6 @@
 import io
 import json
 from pathlib import Path
-from threading import Thread
 
 import matplotlib
 import numpy as np
@@ -16,14 +15,12 @@ from PIL import Image
 
 from pixel_quorum.analysis.projection import compute_input_coordinates, project_to_original
 from pixel_quorum.analysis.report.image_reader import RunImageReader
-from pixel_quorum.core.storage import RunDir, Storage
+from pixel_quorum.core.storage import RunDir
 from pixel_quorum.core.storage.provenance import StoredSettings
 from pixel_quorum.core.system.file_names import escape_name, key_to_path, shard_to_name
 from pixel_quorum.curves.export import export
 from pixel_quorum.curves.export import maps as exported
-from pixel_quorum.curves.export.index import IndexEntry, MapIndex
-from pixel_quorum.curves.export.sinks import FileSink, ZarrSink
-from pixel_quorum.curves.export.write_errors import wrap_write_errors
+from pixel_quorum.curves.export.sinks import FileSink
 from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.inference import players
 from pixel_quorum.inference.players.label_transform import transform_label_map
@@ -70,6 +67,11 @@ def build_heatmap_rows(fingerprint: str = "g", **columns) -> list[dict]:
     return [row | {"heat": encode_random_heatmap(row["key"])} for row in rows]
 
 
+def describe_heatmaps(fingerprint: str, dataset: dict) -> dict:
+    methods = {"gradcam": {"_target_": "pixel_quorum.attribution.methods.gradcam.GradCam"}}
+    return make_provenance(fingerprint, "gradcam", dataset=dataset, methods=methods)
+
+
 @pytest.fixture
 def run(tmp_path, dataset) -> RunDir:
     """A run with insertion orders, one of which failed, and heatmaps for both objectives."""
@@ -77,7 +79,7 @@ def run(tmp_path, dataset) -> RunDir:
     search_rows[0] |= {"status": "failed", "error": "x", "order": None}
     parts = [
         (search_rows, make_provenance("m", "moxi", dataset=dataset)),
-        (build_heatmap_rows(), make_provenance("g", "gradcam", dataset=dataset)),
+        (build_heatmap_rows(), describe_heatmaps("g", dataset)),
     ]
     return write_parts(tmp_path / "run", *parts)
 
@@ -95,7 +97,7 @@ def test_each_heatmap_gets_a_file_and_an_index_entry(run):
     index = read_index(result.to)
     assert len(index) == len(set(index.path)) == 11
     assert sum(index["size"]) == result.size
-    assert index.loc[("gradcam", "s.tar", "b/1"), "path"] == "gradcam/s/b/1.npy"
+    assert index.loc[("gradcam", "s.tar", "b/1"), "path"] == "gradcam-g/s/b/1.npy"
     assert index.loc["gradcam"].objective.isna().all()
     assert set(index.loc["moxi"].objective) == {"insertion"}
     for (method, _, key), entry in index.iterrows():
@@ -115,7 +117,7 @@ def test_enlarged_heatmaps_get_a_name_of_their_own(run):
     assert result.to == f"{run.out}/maps/heat_npy_input"
     stored = Image.fromarray(np.load(io.BytesIO(encode_random_heatmap("a"))).astype(np.float32))
     expected_HW = np.asarray(stored.resize((8, 8), Image.Resampling.BILINEAR))
-    np.testing.assert_allclose(np.load(f"{result.to}/gradcam/s/a.npy"), expected_HW, atol=1e-6)
+    np.testing.assert_allclose(np.load(f"{result.to}/gradcam-g/s/a.npy"), expected_HW, atol=1e-6)
 
 
 def test_order_map_holds_ranks_and_minus_one_for_unpicked_players(tmp_path, dataset):
@@ -143,9 +145,9 @@ def test_objectives_with_different_maps_get_separate_folders(tmp_path, dataset):
     result = export(run.out, "order")
     assert result.maps == 12
     paths = set(read_index(result.to).path)
-    assert {"minus.insertion/s/b_1.npy", "minus.deletion/s/b_1.npy"} <= paths
+    assert {"minus.insertion-m/s/b_1.npy", "minus.deletion-m/s/b_1.npy"} <= paths
     first, last = (
-        np.load(f"{result.to}/minus.{objective}/s/b_1.npy")
+        np.load(f"{result.to}/minus.{objective}-m/s/b_1.npy")
         for objective in ("insertion", "deletion")
     )
     assert np.array_equal(first, 3 - last)
@@ -167,23 +169,23 @@ def test_folders_are_shared_by_metrics_but_not_by_models(tmp_path, dataset):
     result = export(two_model_run.out)
     assert result.maps == 12
     assert {path.split("/")[0] for path in read_index(result.to).path} == {
-        "moxi+timm",
-        "moxi+resnet18",
+        "moxi.insertion-o1",
+        "moxi.insertion-o3",
     }
 
 
 def test_repeated_export_writes_only_missing_or_recomputed_maps(tmp_path, run, dataset):
     result = export(run.out, only=["gradcam"])
     assert (result.maps, result.failed) == (6, 0)
-    before = {path: (run.fs.created(path)) for path in run.fs.find(f"{result.to}/gradcam")}
+    before = {path: (run.fs.created(path)) for path in run.fs.find(f"{result.to}/gradcam-g")}
     assert export(run.out, only=["gradcam"]).written == 0
-    deleted_path = f"{result.to}/gradcam/t/a.npy"
+    deleted_path = f"{result.to}/gradcam-g/t/a.npy"
     run.fs.rm(deleted_path)
     repeated = export(run.out)
     assert (repeated.maps, repeated.written) == (11, 6), "One map was deleted, and five are new."
-    after = {path: (run.fs.created(path)) for path in run.fs.find(f"{result.to}/gradcam")}
+    after = {path: (run.fs.created(path)) for path in run.fs.find(f"{result.to}/gradcam-g")}
     assert [path for path in before if before[path] != after[path]] == [
-        f"{result.to}/gradcam/t/a.npy"
+        f"{result.to}/gradcam-g/t/a.npy"
     ]
     for name in run.list_parts():
         run.remove(run.path("results", name))
@@ -191,11 +193,12 @@ def test_repeated_export_writes_only_missing_or_recomputed_maps(tmp_path, run, d
         row | {"heat": encode_random_heatmap("new")}
         for row in build_heatmap_rows("g2", keys=["a", "z"])
     ]
-    write_parts(run.out, (changed, make_provenance("g2", "gradcam", dataset=dataset)))
+    write_parts(run.out, (changed, describe_heatmaps("g2", dataset)))
     assert export(run.out).written == 4
     expected_HW = np.load(io.BytesIO(encode_random_heatmap("new")))
-    assert np.array_equal(np.load(f"{result.to}/gradcam/s/a.npy"), expected_HW)
-    assert read_index(result.to).loc[("gradcam", "s.tar", "a"), "fingerprint"] == "g2"
+    assert np.array_equal(np.load(f"{result.to}/gradcam-g2/s/a.npy"), expected_HW)
+    assert set(read_index(result.to).fingerprint) == {"g2"}
+    assert {path.name for path in Path(result.to).glob("[!.]*")} == {"gradcam-g2", "index"}
 
 
 @pytest.mark.parametrize("file_format", ["npy", "zarr"])
@@ -206,57 +209,27 @@ def test_map_is_deleted_when_its_recomputed_row_fails(run, dataset, file_format)
     changed = build_heatmap_rows("g2")
     for row in changed:
         row |= {"status": "failed", "heat": None} if row["key"] == "b_1" else {}
-    write_parts(run.out, (changed, make_provenance("g2", "gradcam", dataset=dataset)))
+    write_parts(run.out, (changed, describe_heatmaps("g2", dataset)))
     repeated = export(run.out, format=file_format)
     assert (repeated.maps, repeated.written, repeated.failed) == (4, 4, 2)
     assert {key for _, _, key in read_index(result.to).index} == {"a", "b/1"}
     if file_format == "npy":
-        assert not run.fs.exists(f"{result.to}/gradcam/s/b_1.npy")
+        assert not run.fs.exists(f"{result.to}/gradcam-g/s/b_1.npy")
     else:
-        group = zarr.open_group(f"{result.to}/gradcam.zarr", mode="r")
-        assert sorted(group["key"][:]) == ["", "", "a", "a", "b/1", "b/1"]
-        assert np.isnan(group["heat"][:][group["key"][:] == ""]).all()
-
-
-def test_zarr_removal_waits_for_a_concurrent_write(tmp_path, monkeypatch):
-    """Zarr rewrites whole chunks, so the slower thread would undo the other thread's change."""
-    destination = Storage(str(tmp_path))
-    sink = ZarrSink(destination, "heat", MapIndex(destination, {"run": "r"}))
-    entries = [
-        IndexEntry(
-            **dict.fromkeys(IndexEntry._fields) | {"shard": "s", "key": key, "path": "x.zarr"}
-        )
-        for key in "ab"
-    ]
-    sink.put(entries[0], np.ones((2, 2), np.float32))
-    (written_entry,) = sink.flush()
-    remover = Thread(target=sink.remove, args=(written_entry,))
-
-    def write_during_removal(*args):
-        remover.start()
-        remover.join(0.3)
-        assert remover.is_alive()
-        return wrap_write_errors(*args)
-
-    monkeypatch.setattr("pixel_quorum.curves.export.sinks.wrap_write_errors", write_during_removal)
-    sink.put(entries[1], np.full((2, 2), 2, np.float32))
-    sink.flush()
-    remover.join()
-    group = zarr.open_group(f"{tmp_path}/x.zarr", mode="r")
-    assert list(group["key"][:]) == ["", "b"]
-    assert np.isnan(group["heat"][0]).all() and (group["heat"][1] == 2).all()
+        (path,) = Path(result.to).glob("*.zarr")
+        assert list(zarr.open_group(path, mode="r")["key"][:]) == ["a", "b/1", "a", "b/1"]
 
 
 def test_interrupted_export_resumes(run, monkeypatch):
-    put = FileSink.put
+    prepare = FileSink.prepare
 
-    def put_or_interrupt(self, entry, values):
+    def prepare_or_interrupt(self, entry, values):
         if entry.shard == "t.tar" and entry.key == "b_1":
             raise KeyboardInterrupt
-        return put(self, entry, values)
+        return prepare(self, entry, values)
 
     with monkeypatch.context() as patched:
-        patched.setattr("pixel_quorum.curves.export.sinks.FileSink.put", put_or_interrupt)
+        patched.setattr("pixel_quorum.curves.export.sinks.FileSink.prepare", prepare_or_interrupt)
         with pytest.raises(KeyboardInterrupt):
             export(run.out, workers=1)
     n_written = len(read_index(f"{run.out}/maps/heat_npy"))
@@ -265,14 +238,16 @@ def test_interrupted_export_resumes(run, monkeypatch):
     assert (result.maps, result.written) == (11, 11 - n_written)
 
 
-def test_zarr_maps_keep_their_slots_when_the_export_grows(run, dataset, monkeypatch):
-    monkeypatch.setattr("pixel_quorum.curves.export.sinks.CHUNK_BYTES", 4 * 8 * 8 * 4)
+def test_zarr_maps_are_in_the_order_of_their_images_when_the_export_grows(
+    run, dataset, monkeypatch
+):
+    monkeypatch.setattr("pixel_quorum.curves.export.zarr_groups.CHUNK_BYTES", 4 * 8 * 8 * 4)
     result = export(run.out, format="zarr", only=["gradcam"], size="input")
-    group = zarr.open_group(f"{result.to}/gradcam.zarr", mode="r")
+    group = zarr.open_group(f"{result.to}/gradcam-g.zarr", mode="r")
     assert group["heat"].shape == (6, 8, 8) and group["heat"].chunks == (4, 8, 8)
 
     def assert_array_is_correct(n_maps: int) -> None:
-        group = zarr.open_group(f"{result.to}/gradcam.zarr", mode="r")
+        group = zarr.open_group(f"{result.to}/gradcam-g.zarr", mode="r")
         images = [*zip(group["shard"][:], group["key"][:], strict=True)]
         assert len(images) == len(set(images)) == n_maps
         for heat_HW, (_, key) in zip(group["heat"][:], images, strict=True):
@@ -283,17 +258,15 @@ def test_zarr_maps_keep_their_slots_when_the_export_grows(run, dataset, monkeypa
 
     assert_array_is_correct(6)
     assert result.size == 6 * 8 * 8 * 4
-    group = zarr.open_group(f"{result.to}/gradcam.zarr", mode="a")
+    group = zarr.open_group(f"{result.to}/gradcam-g.zarr", mode="a")
     group["heat"].resize((9, 8, 8))  # A killed export leaves such unused slots.
-    write_parts(
-        run.out, (build_heatmap_rows(keys=["c"]), make_provenance("g", "gradcam", dataset=dataset))
-    )
+    write_parts(run.out, (build_heatmap_rows(keys=["c"]), describe_heatmaps("g", dataset)))
     repeated = export(run.out, format="zarr", only=["gradcam"], size="input")
-    assert (repeated.maps, repeated.written) == (8, 2)
+    assert (repeated.maps, repeated.written) == (8, 5), "The second shard moves up."
     assert_array_is_correct(8)
     slots = read_index(result.to).loc["gradcam"].place
-    assert sorted(slots) == [*range(8)] and slots["s.tar", "c"] == 6
-    run.fs.rm(f"{result.to}/gradcam.zarr", recursive=True)
+    assert slots.tolist() == [*range(8)]
+    run.fs.rm(f"{result.to}/gradcam-g.zarr", recursive=True)
     assert export(run.out, format="zarr", only=["gradcam"], size="input").written == 8
     assert_array_is_correct(8)
 
@@ -304,7 +277,7 @@ def test_overlay_blends_the_image_with_a_smoothed_heatmap(run, dataset):
     stored = StoredSettings.parse(make_provenance("m", "moxi", dataset=dataset))
     reader = RunImageReader(run, stored, ())
     reader.read("s.tar", "b/1")
-    with Image.open(f"{result.to}/moxi/s/b/1.png") as image:
+    with Image.open(f"{result.to}/moxi.insertion-m/s/b/1.png") as image:
         assert image.mode == "RGB"
         colours_HWC = np.asarray(image) / 127.5 - reader.pixels_HWC
     scale_X3 = matplotlib.colormaps["turbo"](np.linspace(0, 1, 256))[:, :3]
@@ -329,7 +302,7 @@ def test_original_size_maps_mark_the_cropped_pixels(run):
     expected = halves[np.arange(12)[:, None] // 6, (np.array(visible_columns) >= 9).astype(int)]
     np.testing.assert_allclose(heat_HW[:, visible_columns], expected, atol=1e-6)
     result = export(run.out, "heat", "png", size="image", only=["moxi"])
-    with Image.open(f"{result.to}/moxi/s/b_1.png") as image:
+    with Image.open(f"{result.to}/moxi.insertion-m/s/b_1.png") as image:
         levels, alpha = np.moveaxis(np.asarray(image), 2, 0)
     assert image.mode == "LA" and np.array_equal(alpha, 255 * np.isfinite(heat_HW))
     assert np.array_equal(levels, (np.nan_to_num(heat_HW) * 255).round())
@@ -412,7 +385,7 @@ def test_export_writes_and_resumes_in_a_remote_store(run, file_format):
 
 def test_an_export_of_an_earlier_release_keeps_its_names(run):
     result = export(run.out, only=["gradcam"])
-    new, old = (Path(result.to, "gradcam", "s", name) for name in ("b/1.npy", "b%2F1.npy"))
+    new, old = (Path(result.to, "gradcam-g", "s", name) for name in ("b/1.npy", "b%2F1.npy"))
     new.rename(old)
     (index,) = [p for p in Path(result.to, "index").iterdir() if p.name.startswith("s.")]
     table = pq.read_table(index)

@@ -235,10 +235,15 @@ def test_show_prints_the_values_of_the_tables(capsys):
         assert f"{x.first_patch}, {x.second_patch} {x.interaction:+z.3f}" in printed
 
 
+def sort_rows(table):
+    names = ("fingerprint", "objective", "key", "step", "first_patch", "second_patch")
+    return table.sort_by([(name, "ascending") for name in names if name in table.column_names])
+
+
 def test_python_gets_the_exported_tables_with_the_names_of_the_scores():
     result = load_comparison(OUT)
     for name in ("steps", "pairs"):
-        assert getattr(result, name).equals(pq.read_table(f"{OUT}/{name}"))
+        assert sort_rows(getattr(result, name)).equals(sort_rows(pq.read_table(f"{OUT}/{name}")))
     columns = ["key", "fingerprint", "objective", "method", "metric", "variant", "model"]
     steps, scores = (
         set(table.select([*columns, "class_name"]).to_pandas().itertuples(index=False))
@@ -248,14 +253,15 @@ def test_python_gets_the_exported_tables_with_the_names_of_the_scores():
     assert pickle.loads(pickle.dumps(load_comparison(OUT))).steps.equals(result.steps)
 
 
-def test_a_repeated_export_replaces_all_files_of_a_table(tmp_path, monkeypatch):
-    monkeypatch.setattr("pixel_quorum.curves.export.tables.MAX_BATCH_LENGTH", 100)
-    monkeypatch.setattr("pixel_quorum.curves.export.tables.BYTES_PER_FILE", 1)
-    export(OUT, "steps", to=str(tmp_path))
-    assert len(list(tmp_path.glob("*.parquet"))) > 5
-    assert pq.read_table(tmp_path).equals(pq.read_table(f"{OUT}/steps"))
-    result = export(OUT, "steps", to=str(tmp_path), only=["saliency"])
-    assert pq.read_table(tmp_path)["method"].to_pylist() == ["saliency"] * result.maps
+def test_an_export_of_one_method_replaces_only_its_files_of_a_table(tmp_path, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr("pixel_quorum.curves.export.tables.MAX_BATCH_LENGTH", 100)
+        patch.setattr("pixel_quorum.curves.export.table_files.BYTES_PER_FILE", 1)
+        export(OUT, "steps", to=str(tmp_path))
+    assert len(list(tmp_path.glob("*saliency*.parquet"))) > 2
+    export(OUT, "steps", to=str(tmp_path), only=["saliency"])
+    assert len(list(tmp_path.glob("*saliency*.parquet"))) == 2
+    assert sort_rows(pq.read_table(tmp_path)).equals(sort_rows(pq.read_table(f"{OUT}/steps")))
 
 
 @pytest.mark.parametrize(("top", "n_patches"), [(2, 2), ("34%", 4), (50, 9), ("flip", None)])
@@ -345,19 +351,21 @@ def test_keys_stay_inside_the_export_and_names_are_no_formulas(tmp_path):
     assert names == dict(zip(SIZES, [*CLASSES, CLASSES[0]], strict=True))
 
 
-def test_a_repeated_export_replaces_its_tars(tmp_path, monkeypatch):
+def test_an_export_of_one_method_replaces_only_its_tars(tmp_path, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr("pixel_quorum.curves.export.tars.MAX_BUFFERED_BYTES", 1)
+        patch.setattr("pixel_quorum.curves.export.tars.SAMPLES_PER_TAR", 3)
         export(OUT, "masked", "tar", top=2, to=str(tmp_path))
-    assert len(list(tmp_path.glob("*.tar"))) > 8
+    assert len(list(tmp_path.glob("*.tar"))) == 16
     result = export(OUT, "masked", "tar", top=2, to=str(tmp_path), only=["saliency"])
     rows = read_index(result)
-    assert {x.path for x in rows} == {x.name for x in tmp_path.glob("*.tar")} and len(rows) == 8
+    assert {x.path for x in rows} == {x.name for x in tmp_path.glob("*.tar")}
+    assert len(rows) == 32 and len(list(tmp_path.glob("*.tar"))) == 14
     for row in rows:
         with Path(tmp_path, row.path).open("rb") as stream:
             files = webdataset.tariterators.tar_file_expander([{"url": "", "stream": stream}])
             sample = list(webdataset.tariterators.group_by_keys(files))[row.place]
         assert json.loads(sample["json"])["key"] == row.key
+        assert {name for name in sample if not name.startswith("__")} == {"png", "json", "cls"}
         image_CHW = TRANSFORM(Image.open(io.BytesIO(sample["png"])))
         probability = compute_probabilities(image_CHW)[row.target]
         assert float(probability) == pytest.approx(row.probability, abs=1e-4)

@@ -57,6 +57,7 @@ class Lock:
         heartbeat_s: The time between two renewals of the lock.
         expiry_s: The time without a renewal after which another process may take the lock.
         log: Called once with a message that names the other holder, if there is a wait.
+        subject: The setting and the value that messages name. The default is the storage as `out`.
     """
 
     storage: Storage
@@ -64,6 +65,7 @@ class Lock:
     heartbeat_s: float = 5.0
     expiry_s: float = 30.0
     log: Callable[[str], None] = print
+    subject: str = ""
     _has_logged_wait: bool = False
     _successor: Holder | None = None
     _renewal_error: Exception | None = None
@@ -72,13 +74,14 @@ class Lock:
 
     def __enter__(self) -> Self:
         refuse_windows("A run")
+        self.subject = self.subject or f"out={self.storage.out}"
         self._record = _build_holder_record()
         try:
             self._generation = self._acquire()
         except OSError as error:
             raise UsageError(
-                f"out={self.storage.out}: The run directory cannot be written ({error}). Make it "
-                "writable, or choose another directory with out=."
+                f"{self.subject}: The directory cannot be written ({error}). Make it writable, or "
+                f"choose another directory with {self._setting}=."
             ) from None
         self._renewed_at = time.monotonic()
         self._path = self._get_path(self._generation)
@@ -115,14 +118,14 @@ class Lock:
             self._renew()
         if self._successor is not None:
             raise RunError(
-                f"out={self.storage.out}: The run directory was taken over by "
+                f"{self.subject}: The directory was taken over by "
                 f"{_describe_holder(self._successor)} while this run did not respond. The finished "
                 "rows are kept. Run the same command again to compute the rest."
             )
         unrenewed_s = time.monotonic() - self._renewed_at
         if unrenewed_s > max(self.expiry_s, self.wait_s):
             raise RunError(
-                f"out={self.storage.out}: The lock could not be renewed for {unrenewed_s:.0f} s "
+                f"{self.subject}: The lock could not be renewed for {unrenewed_s:.0f} s "
                 f"({self._renewal_error}). Check that the storage is reachable, and run the same "
                 "command again to compute the rest."
             )
@@ -131,6 +134,10 @@ class Lock:
         """Check whether a living or dead process has not released the lock. This only reads."""
         generation, holder = call_with_retries(self._read_highest_generation)
         return bool(generation) and not holder.get("released")
+
+    @property
+    def _setting(self) -> str:
+        return self.subject.partition("=")[0]
 
     def _acquire(self) -> int:
         """Wait until this process has created the highest generation, and return its number.
@@ -172,11 +179,11 @@ class Lock:
 
     def _wait_for_holder(self, holder: Holder, waited_s: float) -> None:
         """Sleep briefly, or raise `UsageError` if the wait has reached `wait_s`."""
-        in_use = f"out={self.storage.out} is in use by {_describe_holder(holder)}."
+        in_use = f"{self.subject} is in use by {_describe_holder(holder)}."
         if waited_s >= self.wait_s:
             raise UsageError(
                 f"{in_use} It was not released within {self.wait_s:g} s. Raise lock.wait_s, stop "
-                "the other run, or choose another directory with out=."
+                f"the other command, or choose another directory with {self._setting}=."
             )
         if not self._has_logged_wait:
             self.log(f"{in_use} Waiting up to {self.wait_s:g} s (lock.wait_s).")
