@@ -12,6 +12,7 @@ objective: Either `insertion` or `deletion`.
 fingerprint: A hash of the weights, settings and versions that produced the row. It does not depend on file names.
 order_fingerprint: The same kind of hash for the order alone, by which other metrics can reuse the order.
 content: A hash of the image and its label, followed by name=hash for each further input, such as the boxes. It shows which rows must be computed again when the data changes.
+image_hash: A hash of the image's file alone. It is null in the rows of 0.7.0 and earlier.
 label: The true class.
 prediction: The model's highest output for the whole image.
 target: The class that is explained.

@@ -21,7 +21,7 @@ from pixel_quorum.runtime.config.history import list_optional_methods
 from pixel_quorum.runtime.config.sweeps import iterate_valid_settings
 from pixel_quorum.runtime.sweep import Combination, Sweep
 from pixel_quorum.runtime.tracking import check_tracker_available
-from pixel_quorum.runtime.verification.default_directory import check_run_directory
+from pixel_quorum.runtime.verification.default_directory import check_sweep_directories
 
 
 def main() -> None:
@@ -52,8 +52,7 @@ def build_command(part: str, n_tasks: int, id: str, name: str) -> Command:
 def _run_task(array: TaskArray, task: int, sweep: Sweep) -> int:
     """Compute the missing rows of one task in every cell, and return the exit status."""
     if cells := list(iterate_valid_settings(sweep)):
-        if not sweep.axes:
-            check_run_directory(cells[0])
+        check_sweep_directories(cells)
         check_tracker_available(cells[0])
         if not array.prepare_task(task, cells):
             print("This task has nothing to compute, because there are fewer images than tasks.")

@@ -3,6 +3,7 @@
 No row is lost if the command is interrupted. Run it again to finish.
 
     pixel-quorum compact out=runs/mine
+    pixel-quorum compact out=runs/mine withdraw=true   # also gives up the runs that were stopped
 """
 
 from collections.abc import Callable
@@ -27,6 +28,7 @@ class CompactConfig:
 
     out: str = MISSING
     rows: int = setting(50_000, at_least(2))
+    withdraw: bool = False
     lock: LockConfig = field(default_factory=LockConfig)
 
 
@@ -34,6 +36,7 @@ class CompactConfig:
 def main(settings: dict[str, Any]) -> None:
     """Compact every table of a run directory under its lock, and print a line for each table."""
     from pixel_quorum.core.storage import RunDir, Storage
+    from pixel_quorum.core.storage.requests import withdraw_open_requests
     from pixel_quorum.core.storage.writer import recover_staging
     from pixel_quorum.runtime.run.reuse.lock import Lock
     from pixel_quorum.studies.base import load_row_kinds
@@ -47,6 +50,9 @@ def main(settings: dict[str, Any]) -> None:
     with Lock(Storage(config.out), wait_s=config.lock.wait_s) as lock:
         for run in runs:
             recover_staging(run)
+            if config.withdraw and (withdrawn := withdraw_open_requests(run)):
+                methods = ", ".join(sorted({request.method for request in withdrawn}))
+                print(f"{run.kind.folder}: The stopped requests for {methods} are withdrawn.")
             if run.list_parts():
                 _compact_table(run, config.rows, lock.check)
 

@@ -41,7 +41,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.core.storage import open_rows, write_output
     from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.data.key_lists import format_key_list
-    from pixel_quorum.data.run_images import check_images
+    from pixel_quorum.data.source_changes import check_images
 
     config = read_options(SelectConfig, settings)
     run = open_rows(config.out, CURVES, config.rows)

@@ -47,7 +47,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.curves.report import image_figure
     from pixel_quorum.curves.report.gallery_tiles import OrderGallery
     from pixel_quorum.curves.rows import CURVES
-    from pixel_quorum.data.run_images import check_images
+    from pixel_quorum.data.source_changes import check_images
     from pixel_quorum.studies.base.titles import build_group_names
 
     config = read_options(ShowConfig, settings)

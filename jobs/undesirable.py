@@ -72,7 +72,9 @@ def run_sweep(sweep: Sweep) -> int:
 def main(settings: dict[str, Any]) -> None:
     """Compute the masks that the run directory does not hold yet."""
     from pixel_quorum.runtime.completion import complete_study
+    from pixel_quorum.runtime.verification.default_directory import check_run_directory
 
+    check_run_directory(settings)
     complete_study("undesirable", _check_images(settings))
 
 

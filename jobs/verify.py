@@ -5,14 +5,17 @@
 The expected rows are those that the directory's runs have requested. The command reads every byte
 of every result file. It loads no model and writes nothing. It counts these cases:
 
-missing     A sample lacks a requested row. Run the evaluation again.
+missing     A sample lacks a requested row. Run the evaluation again, or give up a stopped run
+            with `pixel-quorum compact withdraw=true`.
 duplicate   A row is stored several times but counts once. `pixel-quorum compact` removes copies.
 failed      A row has an error instead of a result. Fix the cause and run with retry=failed.
 foreign     No stored settings request this row or its sample, or a file is not a result file.
 unreadable  A result file is damaged. Remove it and run the evaluation again.
+changed     A row's image has other pixels, other labels or another key. Run the evaluation again.
+unreachable A row's image cannot be found. Give its place with shards=, or run the evaluation again.
 staged      A file waits to be merged into the results. This is no error. Run the evaluation again.
-stale       A row's image has been removed or has changed. This is no error. Once you have run the
-            evaluation again, summaries leave it out.
+stale       A later run has found a row's image removed or changed, or its request was withdrawn.
+            This is no error.
 """
 
 from dataclasses import dataclass, field
@@ -81,8 +84,6 @@ def format_row_check(check: RowCheck) -> str:
     for name, tally in check.get_tallies().items():
         lines.append(f"  {name:12}{tally.count:,}")
         lines += [f"    {example}" for example in tally.examples]
-    if check.source_error:
-        lines.append(f"warning: The images were not checked for changes. {check.source_error}")
     return "\n".join(lines)
 
 

@@ -19,6 +19,7 @@ from torch import nn
 
 from ..core.storage import Storage
 from ..core.system.reference_location import REFERENCE_VARIABLE
+from ..core.system.store_listings import release_file_systems
 from ..core.system.torch_state import seed_host_generator
 from ..errors import UsageError
 from ..models import ImagePreprocessor
@@ -118,6 +119,7 @@ def build_command(
             f"model: An object of type {type(model).__name__} cannot be used. Pass a "
             "torch.nn.Module, or what the command takes as model=, such as 'resnet50'."
         )
+    release_file_systems()  # The first images are read before the command begins.
     run = Storage(os.fspath(out))
     with seed_host_generator(0):  # A loader would advance the caller's random numbers.
         stored = _prepare_dataset(dataset, model, run, transform, settings)

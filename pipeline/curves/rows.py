@@ -59,6 +59,7 @@ SCHEMA = pa.schema(
         ("confidence", pa.float32()),
         *((name, pa.int32()) for name in NEEDED_COLUMNS),
         ("metric", pa.string()),
+        ("image_hash", pa.string()),
     ]
 )
 CURVES = RowKind("curves", "results", SCHEMA, "objective", "pixel-quorum run")

@@ -13,7 +13,7 @@ from ..runtime.run.session import RunSession
 from ..runtime.sweep import Combination, Sweep, load_cell_records
 from ..runtime.sweep.grid import run_in_turn
 from ..runtime.sweep.results import CellResult, SweepResult
-from ..runtime.verification.default_directory import check_run_directory
+from ..runtime.verification.default_directory import check_sweep_directories
 from .rows import CURVES
 from .run import (
     prepare_run,
@@ -53,11 +53,11 @@ def compute_cells(sweep: Sweep, optional_methods: Container[str]) -> SweepResult
 
     def complete(session: RunSession, cell: Combination) -> Outcome:
         settings = sweep.compose(cell.options).settings  # These include those of `run` alone.
-        check_run_directory(settings)
         return retry_without_unusable_method(
             lambda x: session.complete(prepare_run(x), cell.name), settings, optional_methods
         )
 
+    check_sweep_directories(iterate_valid_settings(sweep))
     return compute_sweep("curves", CURVES, sweep, prepare_run, complete)
 
 

@@ -40,6 +40,7 @@ from ..data.content import (
     ANSWER_BOXES_INPUT,
     METRIC_BOXES_INPUT,
     PLAYERS_INPUT,
+    hash_image_file,
     add_inputs,
 )
 from ..inference.answers import attach_question, request_question
@@ -575,7 +576,8 @@ def must_store_regions(players: Players) -> bool:
 
 def get_sample_columns(sample: Sample) -> Row:
     """Return the columns that are known as soon as a sample has been read."""
-    return {"label": sample.label, "content": sample.content}
+    image_hash = hash_image_file(sample.encoded)
+    return {"label": sample.label, "content": sample.content, "image_hash": image_hash}
 
 
 def _get_members(component: object) -> tuple[str, ...]:

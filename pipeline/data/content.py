@@ -65,6 +65,11 @@ def hash_input(value: bytes) -> str:
     return hashlib.blake2b(value, digest_size=4).hexdigest()
 
 
+def hash_image_file(encoded: bytes) -> str:
+    """Return the column `image_hash`, which unlike `content` does not change with a label."""
+    return hashlib.sha256(encoded).hexdigest()[:16]
+
+
 def split_content(content: str | None) -> dict[str, str]:
     """Parse the column `content` into the hash and the reading of each input, by its name."""
     return {name: value + reading for name, value, reading in _parse_content(content)}

@@ -1,4 +1,4 @@
-"""Find the images of a run directory again, and notice if they have changed since.
+"""Find the images of a run directory again.
 
 The table of images locates separate files, so that their folder or list is read only after a
 change. Of tars and tables, only those that hold the wanted images are indexed.
@@ -8,24 +8,18 @@ import json
 import os
 import re
 import threading
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
-from typing import Any
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
 
 import numpy as np
 
 from ..core.components import build_component
-from ..core.storage import RunDir, RunView
-from ..core.storage.parts import find_distinct_rows
-from ..core.system.counts import format_count
+from ..core.storage import RunDir
+from ..core.system.store_listings import release_file_systems
 from ..errors import UsageError
-from .classes.class_matching import remap_sample_label
-from .content import IMAGE_INPUT, split_content
 from .listings import SELECTION_SETTINGS
 from .members import WholeFile
 from .moving import get_command_places, relocate_dataset
-from .sample_columns import READER_THREADS
 from .samples import SampleRef
 from .selection import ShardSelection
 from .shard_index import ShardIndex, build_index_from_locations
@@ -33,7 +27,6 @@ from .shards import Shards
 from .stored_images import (
     ImageId,
     ImageTable,
-    describe_images,
     identify_reading,
     locate_dataset,
     stamp_file,
@@ -51,6 +44,7 @@ class RunImages:
     Attributes:
         data: The dataset where it is now, for reading the samples.
         error: The reason why it cannot be opened, or None.
+        origins: Those of the table's origins that have read their samples as this dataset does.
     """
 
     def __init__(
@@ -65,7 +59,7 @@ class RunImages:
         self.error: str | None = None
         self._lock = threading.Lock()
         reading = identify_reading(self.data)
-        self._origins = {x: own for x, own in self.table.origins.items() if own.reading == reading}
+        self.origins = {x: own for x, own in self.table.origins.items() if own.reading == reading}
         for settings in self._list_locations(run, dataset):
             try:
                 self._open(build_component(settings, "dataset", plugins))
@@ -91,34 +85,16 @@ class RunImages:
         located = self.locate([(shard, key)])
         return next((ref for index, own in located for ref in index.iter_refs(own)), None)
 
-    def find_changed(self, run: RunDir, selections: Sequence[ShardSelection]) -> list[str]:
-        """Return the keys of the located images whose labels or bytes differ from the run's.
-
-        An image is read only if its stamp has changed, as it also does when the image is copied.
-        """
-        changed: list[str] = []
-        suspects: list[SampleRef] = []
-        for index, positions in selections:
-            keys = index.keys.take(positions).to_pylist()
-            records = self.table.find_records(self.data.name, index.shard, keys)
-            doubted = [
-                (position, record)
-                for position, record in zip(positions.tolist(), records, strict=True)
-                if record.origin in self._origins and record.shard_stamp != index.stamp
-            ]
-            if not doubted:
-                continue
-            described = describe_images(self.data, index, np.array([x for x, _ in doubted], int))
-            for (position, record), (key, now) in zip(doubted, described, strict=True):
-                if now["labels"] != record.labels:
-                    changed.append(key)
-                elif not record.file_stamp or now["file_stamp"] != record.file_stamp:
-                    suspects.append(index.get_ref(position))
-        return changed + (self._compare_with_rows(run, suspects) if suspects else [])
+    def index_all_shards(self) -> list[ShardIndex]:
+        """Index the whole dataset as it is now. The result is empty if a shard is unreadable."""
+        try:
+            return self._index_shards(self._listed_data.shard_names())
+        except UsageError, OSError:
+            return []
 
     def _list_locations(self, run: RunDir, dataset: Mapping[str, Any]) -> list[Mapping[str, Any]]:
         """Return the settings to try. A relative path may have been given in another directory."""
-        recorded = [{**dataset, **origin.location} for origin in self._origins.values()]
+        recorded = [{**dataset, **origin.location} for origin in self.origins.values()]
         locations = [dataset, *(x for x in recorded[-1:] if x != dataset)]
         if moved := get_command_places().moved_images:
             names = {stored.dataset.get("name") for stored in run.read_stored_settings()}
@@ -130,7 +106,7 @@ class RunImages:
         self.data = self._listed_data = data
         self._indexes: dict[str, ShardIndex | None] = {}
         self._current_origin, location = None, locate_dataset(data)
-        for key, origin in self._origins.items():
+        for key, origin in self.origins.items():
             stamps = origin.list_stamps
             is_there = origin.location == location and _exists(location)
             if stamps is not None and is_there and all(stamp_file(x) == stamps[x] for x in stamps):
@@ -171,40 +147,26 @@ class RunImages:
                 self._indexes |= dict.fromkeys(new) | found
         return [index for shard in shards if (index := self._indexes[shard])]
 
-    def _compare_with_rows(self, run: RunDir, refs: Sequence[SampleRef]) -> list[str]:
-        """Return the keys of the samples that no row was computed from."""
-        columns = ["shard", "key", "content", "label"]
-        stored: dict[tuple[str, str], list[tuple[str, int | None]]] = {}
-        rows, _ = find_distinct_rows(run.read(columns, dataset=self.data.name), columns)
-        for shard, key, content, label in rows:
-            if content:
-                stored.setdefault((shard, key), []).append((content, label))
 
-        def has_changed(ref: SampleRef) -> bool:
-            with suppress(ValueError, OSError):  # Its picture is reported as unreadable.
-                sample, hashes = self.data.read(ref), set()
-                for content, label in stored.get((ref.shard, ref.key), ()):
-                    # The hash covers the model's numbering, of which a row shows only one label.
-                    mapping = {sample.label or 0: () if label is None else (label,)}
-                    hashes = {sample.content, remap_sample_label(sample, mapping).content}
-                    if sample.other_labels or split_content(content)[IMAGE_INPUT] in hashes:
-                        return False
-                return bool(hashes)
-            return False
+class LocatedImages(NamedTuple):
+    """Where some images of a run are now.
 
-        with ThreadPoolExecutor(READER_THREADS) as pool:
-            return [x.key for x, y in zip(refs, pool.map(has_changed, refs), strict=True) if y]
+    Attributes:
+        by_dataset: Each dataset with its part of the images, beginning with the last command's.
+        missing: The images that no dataset has.
+        errors: The reasons why some datasets cannot be opened.
+    """
+
+    by_dataset: list[tuple[RunImages, list[ShardSelection]]]
+    missing: list[ImageId]
+    errors: list[str]
 
 
 def locate_run_images(
     run: RunDir, images: Iterable[ImageId], plugins: Sequence[str], table: ImageTable
-) -> Iterator[tuple[RunImages, list[ShardSelection]]]:
-    """Yield each dataset with its part of some images, beginning with the last command's dataset.
-
-    Raises:
-        UsageError: If an image or its label has changed since its rows were computed, unless `run`
-            shows all stored rows.
-    """
+) -> LocatedImages:
+    """Look for some images in the datasets that the rows of a run name."""
+    release_file_systems()
     missing: dict[str, dict[ImageId, None]] = {}
     for dataset, *name in images:
         missing.setdefault(dataset, {})[tuple(name)] = None
@@ -212,32 +174,24 @@ def locate_run_images(
     for stored in reversed(run.read_stored_settings()):
         whole = {x: value for x, value in stored.dataset.items() if x not in SELECTION_SETTINGS}
         datasets.setdefault(json.dumps(whole, sort_keys=True), stored.dataset)
-    is_checked = isinstance(run, RunView) and (run.is_restricted or run.outdated is not None)
+    by_dataset, errors = [], []
     for dataset in datasets.values():
         if not (wanted := missing.get(dataset.get("name", ""))):
             continue
         try:
             found = RunImages(run, dataset, plugins, table)
             selections = found.locate(wanted)
-        except UsageError, OSError:  # Its class is not allowed, or some of its shards are gone.
+        except (UsageError, OSError) as error:  # Its class is not allowed, or a shard is gone.
+            errors.append(str(error))
             continue
-        if is_checked and (changed := found.find_changed(run, selections)):
-            raise UsageError(
-                f"out={run.out}: The labels or the pixels of {format_count(len(changed), 'images')}"
-                f" have changed since the run, such as {changed[0]}. Repeat `{run.kind.job}`, "
-                "which computes only their rows again, or add rows=all to use the rows as they are."
-            )
+        if found.error:
+            errors.append(found.error)
         for index, positions in selections:
             for key in index.keys.take(positions).to_pylist():
                 wanted.pop((index.shard, key), None)
-        yield found, selections
-
-
-def check_images(run: RunDir, images: Iterable[ImageId], plugins: Sequence[str] = ()) -> None:
-    """Raise `UsageError` if one of some images has changed since its rows were computed."""
-    table = ImageTable.load(run)
-    if table.origins:
-        list(locate_run_images(run, images, plugins, table))
+        by_dataset.append((found, selections))
+    lacking = [(dataset, *name) for dataset, names in missing.items() for name in names]
+    return LocatedImages(by_dataset, lacking, errors)
 
 
 def _exists(location: Mapping[str, Any]) -> bool:

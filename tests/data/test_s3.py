@@ -4,15 +4,20 @@ import logging
 import threading
 
 import fsspec
+import numpy as np
+import pyarrow.parquet as pq
 import pytest
 from werkzeug.serving import make_server
 from werkzeug.wrappers import Response
 
 from pixel_quorum.core.storage import Storage
+from pixel_quorum.curves.export import maps
 from pixel_quorum.data.shards import Shards
 from pixel_quorum.data.tar.tar_index import load_tar_index
 from pixel_quorum.errors import UsageError
-from tests.support.files import write_tar
+from tests.support import pets
+from tests.support.commands import run_job_inline
+from tests.support.files import encode, write_tar
 
 pytest.importorskip("s3fs")
 server = pytest.importorskip("moto.server")
@@ -151,3 +156,29 @@ def test_create_does_not_overwrite_on_azure_or_google(fs, monkeypatch):
     monkeypatch.setattr(fs, "pipe_file", lambda *_, **__: 1 / 0)
     with pytest.raises(ZeroDivisionError):
         Storage("memory://x").create("x/2", b"mine")
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("without_report")
+def test_a_later_command_of_the_process_sees_a_replaced_and_an_added_tar(store, tmp_path):
+    client = fsspec.filesystem("s3", skip_instance_cache=True)  # It stands for another program.
+    rng, out = np.random.default_rng(0), tmp_path / "run"
+
+    def upload(name):
+        image = encode(pets.draw_pet("cat", rng)[0], "PNG")
+        client.put(str(write_tar(tmp_path / name, {"a.png": image})), f"changing/{name}")
+
+    def run():
+        settings = (*pets.SETTINGS, "plugins=[tests]", "methods=[random_0]", "report=false")
+        settings += ("model.output=softmax",)
+        assert run_job_inline("run", "s3://changing/*.tar", *settings, f"out={out}") == 0
+        return set(pq.read_table(out / "results")["image_hash"].to_pylist())
+
+    client.mkdir("changing")
+    upload("0.tar")
+    before = run()
+    upload("0.tar")
+    with pytest.raises(UsageError, match="has other pixels"):
+        next(maps(str(out)))
+    upload("1.tar")
+    assert len(after := run()) == 2 and after.isdisjoint(before)

@@ -59,10 +59,7 @@ def list_keys():
     return set(pq.read_table("run/results")["key"].to_pylist())
 
 
-@pytest.mark.thorough
-def test_a_stopped_run_covers_both_classes_and_is_incomplete_until_it_is_repeated(
-    monkeypatch, capsys
-):
+def stop_after_some_images(monkeypatch):
     drivers, evaluate = [], Driver.evaluate
     with monkeypatch.context() as patch:
         patch.setattr(Driver, "evaluate", lambda self: drivers.append(self) or evaluate(self))
@@ -70,6 +67,30 @@ def test_a_stopped_run_covers_both_classes_and_is_incomplete_until_it_is_repeate
         stop_when(patch, lambda: drivers and drivers[0].schedule.done >= 15)
         with pytest.raises(RunError, match=f"of {N_IMAGES} images are done"):
             run_job_inline("run", "pets", *SETTINGS)
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("without_report")
+def test_an_export_calls_a_stopped_run_incomplete_until_it_is_withdrawn(monkeypatch, capsys):
+    def export_steps():
+        capsys.readouterr()
+        assert run_job_inline("export", "out=run", "what=steps") == 0
+        return "".join(capsys.readouterr())
+
+    stop_after_some_images(monkeypatch)
+    keys = list_keys()
+    assert "incomplete" in export_steps()
+    assert "incomplete" in Path("run/steps/.export/record.json").read_text()
+    assert run_job_inline("compact", "out=run", "withdraw=true") == 0
+    assert run_job_inline("verify", "out=run") == 0
+    assert "incomplete" not in export_steps() and list_keys() == keys
+
+
+@pytest.mark.thorough
+def test_a_stopped_run_covers_both_classes_and_is_incomplete_until_it_is_repeated(
+    monkeypatch, capsys
+):
+    stop_after_some_images(monkeypatch)
     keys = list_keys()
     counts = Counter(key.partition("/")[0] for key in keys)
     assert len(keys) < N_IMAGES and min(counts["cat"], counts["dog"]) >= len(keys) / 4
@@ -168,11 +189,12 @@ def test_verify_notices_changed_and_removed_images(capsys):
     removed.unlink()
     Image.new("RGB", (40, 40), "teal").save(changed)
     touched.touch()
-    capsys.readouterr()
-    assert run_job_inline("verify", "out=run") == 0
-    assert f"stale       {len(rows) // 2}\n" in capsys.readouterr().out
+    problems = f"{len(rows) // 4} changed in results, {len(rows) // 4} unreachable in results"
+    with pytest.raises(RunError, match=problems):
+        run_job_inline("verify", "out=run")
     Path("pets").rename("moved")
-    run_job_inline("verify", "out=run")
-    assert "The images were not checked for changes" in capsys.readouterr().out
-    run_job_inline("verify", "out=run", "shards=moved")
-    assert f"stale       {len(rows) // 2}\n" in capsys.readouterr().out
+    with pytest.raises(RunError, match=f"{len(rows)} unreachable"):
+        run_job_inline("verify", "out=run")
+    assert "add shards=<path>" in capsys.readouterr().out
+    with pytest.raises(RunError, match=problems):
+        run_job_inline("verify", "out=run", "shards=moved")

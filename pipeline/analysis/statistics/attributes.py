@@ -22,7 +22,7 @@ from ...core.storage import RunDir, parts
 from ...core.system.counts import format_count
 from ...data import SampleRef
 from ...data.members import read_sample_members
-from ...data.run_images import locate_run_images
+from ...data.source_changes import locate_unchanged_images
 from ...data.stored_images import ImageTable
 from ...errors import UsageError
 from .groups import IMAGE_COLUMNS
@@ -114,7 +114,7 @@ def _read_json_attribute(
     errors: dict[ImageName, str] = {}
     read_field = partial(_read_json_field, field=field, errors=errors)
     images, _ = parts.find_distinct_rows(rows, IMAGE_COLUMNS)
-    for found, selections in locate_run_images(run, images, plugins, ImageTable.load(run)):
+    for found, selections in locate_unchanged_images(run, images, plugins, ImageTable.load(run)):
         if found.error:
             raise UsageError(f"{setting}=json.{field}: {found.error}")
         refs = [ref for index, positions in selections for ref in index.iter_refs(positions)]

@@ -33,7 +33,7 @@ class RequestedResult:
         selection: The settings that have chosen the images, of which `part` is the slice.
         images: They are unknown only for a directory that has not recorded them.
         state: A run is `open` until it has all its rows, or until `until` has `decided`. It is
-            `superseded` once the same settings have chosen other images.
+            `superseded` once the same settings have chosen other images, or the user withdraws it.
         source: The directory that was to compute the rows, if a join has copied the request.
         mismatch: How the slices that a joined result lacks were computed differently, if they were.
     """
@@ -116,6 +116,15 @@ def add_requests(
         elif not _includes(successor.images or {}, request.images or {}):
             kept.append(replace(request, state="superseded"))
     return [*kept, *new]
+
+
+def withdraw_open_requests(run: RunDir) -> list[RequestedResult]:
+    """Give up the requests of stopped runs, and return them. The caller must hold the lock."""
+    requests = load_requests(run)
+    if withdrawn := [request for request in requests if request.state == "open"]:
+        kept = [request for request in requests if request.state != "open"]
+        save_requests(run, [*(replace(own, state="superseded") for own in withdrawn), *kept])
+    return withdrawn
 
 
 def _includes(images: KeysByShard, others: KeysByShard) -> bool:

@@ -22,7 +22,7 @@ from ...core.storage import RunDir
 from ...data import SampleRef
 from ...data.identities import read_identities
 from ...data.members import read_sample_members
-from ...data.run_images import locate_run_images
+from ...data.source_changes import locate_unchanged_images
 from ...data.sample_columns import READER_THREADS, parse_columns, read_header_columns
 from ...data.selection import ShardSelection
 from ...data.shards import Shards
@@ -71,7 +71,7 @@ class Annotations:
         self._table = ImageTable.load(run)
         self._records = self._table.records
         self._unmeasured: dict[ImageId, partial[float | None]] = {}
-        for found, selections in locate_run_images(run, images, plugins, self._table):
+        for found, selections in locate_unchanged_images(run, images, plugins, self._table):
             with suppress(OSError):
                 reader = _build_object_reader(run, found.data.name, plugins)
                 self._read_changed_samples(found.data, reader, selections)

@@ -12,7 +12,7 @@ import pyarrow as pa
 
 from ...core.storage import RunDir, Storage, open_rows
 from ...core.storage.gaps import list_gaps
-from ...data.run_images import check_images
+from ...data.source_changes import check_images
 from ...errors import UsageError
 from ...migrations.records import find_named_folders
 from ..export_options import MASK_KINDS, TABLE_KINDS, ExportOptions

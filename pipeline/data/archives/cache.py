@@ -20,7 +20,9 @@ from typing import NamedTuple
 from filelock import FileLock, Timeout
 from tqdm import tqdm
 
-from ...core.system.credentials import hash_text, read_pipe_hash, redact_secrets
+from ...core.storage import Storage
+from ...core.system.command_caches import cache_for_command
+from ...core.system.credentials import hash_text, hide_pipe, read_pipe_hash, redact_secrets
 from ...core.system.error_messages import format_one_line
 from ...core.system.files import write_atomically
 from ...core.system.pipe_permission import get_allowed_pipes
@@ -30,6 +32,7 @@ from ..archive_names import expand_pipe, hash_command, is_pipe, name_archive
 from ..byte_ranges import NotSeekableError, open_range_reader
 from ..cache_files import get_cache_directory
 from ..locations import to_local_path, translate_storage_errors
+from ..moving import get_command_places
 from ..samples import SampleRef, StorageUnavailableError
 from ..shard_index import ShardIndex
 from ..tar.tar_headers import detect_compression, walk_tar
@@ -150,7 +153,8 @@ class ArchiveCache:
     def fetch(self, source: str) -> Copy:
         """Return the copy of a source, and stream the source unless the copy is up to date.
 
-        Of several processes that need the same copy, one streams and the others wait.
+        Of several processes that need the same copy, one streams and the others wait. Only a resumed
+        run reuses the copy of a `pipe:` command, because nothing tells whether its output changes.
 
         Raises:
             UsageError: If the source is missing, damaged or too large, or is a command that has
@@ -159,24 +163,31 @@ class ArchiveCache:
         """
         copy = self.copies.get(source)
         if copy is None or not copy.path.exists():
-            may_stream = not is_pipe(source) or self._may_run(source)
-            copy = self._refresh(source) if may_stream else _find_copy_of_command(source)
+            if not is_pipe(source):
+                copy = self._refresh(source)
+            elif pattern := self._find_allowed_pattern(source):
+                may_reuse = _is_resumed(pattern) or source in _get_finished_commands()
+                copy = self._refresh(source, may_reuse=may_reuse)
+                _get_finished_commands().add(source)
+            else:
+                copy = _find_copy_of_command(source)
             self.copies[source] = copy
         return copy
 
-    def _may_run(self, command: str) -> bool:
-        """Return whether the user has allowed exactly this command in this process."""
+    def _find_allowed_pattern(self, command: str) -> str | None:
+        """Return the source by which the user has allowed exactly this command in this process."""
         patterns = get_allowed_pipes() if self.allow_pipe and not read_pipe_hash(command) else ()
-        return any(command in expand_pipe(pattern) for pattern in patterns)
+        return next((pattern for pattern in patterns if command in expand_pipe(pattern)), None)
 
-    def _refresh(self, source: str) -> Copy:
+    def _refresh(self, source: str, *, may_reuse: bool = True) -> Copy:
         """Return the existing copy if the source has not changed, and otherwise make a new copy."""
         directory = _get_directory(source)
         version = inspect_source(source)
-        if copy := _read_record(directory, version.stamp):
+        if may_reuse and (copy := _read_record(directory, version.stamp)):
             return copy
         with _translate_transfer_errors(source, directory), _lock(directory, source):
-            return _read_record(directory, version.stamp) or self._stream(source, version)
+            copy = _read_record(directory, version.stamp) if may_reuse else None
+            return copy or self._stream(source, version)
 
     def _stream(self, source: str, version: SourceVersion) -> Copy:
         """Stream a source into its locked directory, in place of any older copy."""
@@ -195,8 +206,11 @@ class ArchiveCache:
             directory.parent,
             limit.total_gb,
         )
+        # Another run may be reading a copy that this transfer will only confirm.
+        earlier = _read_record(directory, version.stamp)
+        kept = {_LOCK_FILE, RECORD_FILE, earlier.path.name} if earlier else {_LOCK_FILE}
         for path in directory.iterdir():  # An outdated copy, or the remains of a killed process.
-            if path.name != _LOCK_FILE:
+            if path.name not in kept:
                 path.unlink(missing_ok=True)
         partial = directory / _PARTIAL_FILE
         try:
@@ -213,7 +227,29 @@ class ArchiveCache:
         copy = Copy(path, output.size, version.stamp, datetime.now().isoformat(" ", "seconds"))
         record = copy._asdict() | {"path": path.name, "source": limit.name}
         write_atomically(str(directory / RECORD_FILE), json.dumps(record, indent=1).encode())
+        if earlier and earlier.path != path:
+            earlier.path.unlink(missing_ok=True)
         return copy
+
+
+@cache_for_command
+def _is_resumed(pattern: str) -> bool:
+    """Check whether the last command of each run directory has read a `pipe:` source.
+
+    Without any run directory, as outside a command, that is taken for granted.
+    """
+    recorded = str(read_pipe_hash(hide_pipe(pattern))).encode()
+    try:
+        storages = map(Storage, get_command_places().directories)
+        return all(recorded in run.read_with_retries(run.path("config.yaml")) for run in storages)
+    except OSError:
+        return False
+
+
+@cache_for_command
+def _get_finished_commands() -> set[str]:
+    """Return the `pipe:` commands whose copies the running command has made or accepted."""
+    return set()
 
 
 def _read_first_names(url: str, count: int) -> list[str]:

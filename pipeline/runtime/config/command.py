@@ -36,6 +36,7 @@ from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.files import DISK_ERRNOS
 from ...core.system.logged_warnings import is_warning, print_warnings
 from ...core.system.pipe_permission import allow_pipes
+from ...core.system.store_listings import release_file_systems
 from ...core.system.terminal import guard_output
 from ...data.moving import use_command_places
 from ...errors import MultilineUsageError, RunError, UsageError
@@ -142,6 +143,7 @@ class Command:
         """
         previous_command = history.CURRENT_COMMAND.copy()
         clear_command_caches()
+        release_file_systems()
         try:
             with allow_debugging(), print_warnings():
                 self._dispatch(self.translate(list(arguments)), owns_process)

@@ -19,7 +19,7 @@ from typing import Any
 
 from ...core.system.credentials import redact_secrets
 from ...data import build_dataset
-from ...data.archive_names import is_archive, remove_archive_suffix
+from ...data.archive_names import is_archive, is_pipe, remove_archive_suffix
 from ...data.listings import PATH_SETTINGS
 from ...data.locations import to_local_path
 from ...errors import UsageError
@@ -188,6 +188,13 @@ def _has_given_name(dataset: Settings, overrides: Sequence[str]) -> bool:
     path = dataset.get("path") or dataset.get("shards")
     is_typed = any(word.lstrip("+").startswith("dataset.name=") for word in overrides)
     return is_typed or not path or dataset.get("name") != derive_dataset_name(path)
+
+
+def list_dataset_places(dataset: Settings) -> set[str]:
+    """Return the places of a data set's images. The tars of one folder count as one place."""
+    paths = _list_paths(dataset)
+    commands = {path for path in paths if is_pipe(posixpath.basename(path))}
+    return commands | _list_folders([path for path in paths if path not in commands])
 
 
 def _list_paths(dataset: Settings) -> tuple[str, ...]:

@@ -7,16 +7,19 @@ rows of a file.
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...core.storage import CommittedIndex, OutdatedRows, RunDir
+from ...core.storage import CommittedIndex, OutdatedRows, RunDir, open_rows
 from ...core.storage.balance import ShardBalance, list_row_types, subtract_stored_rows
+from ...core.storage.parts import find_distinct_rows
 from ...core.storage.requests import KeysByShard
 from ...core.system.counts import format_count
 from ...data.run_images import locate_run_images
+from ...data.source_changes import find_source_changes
 from ...data.stored_images import ImageTable
 from .expectations import collect_requests
 from .survey import PartSurvey, RowKey, survey_part
@@ -51,9 +54,10 @@ class RowCheck:
         expected: The number of rows that the settings request.
         duplicate: Additional copies of rows.
         foreign: Rows that no settings request, and files that are not result files.
+        changed: Rows of images whose pixels, labels or keys have changed since the last run.
+        unreachable: Rows of images that cannot be found or read.
         staged: Files that are not yet merged into result files. They are not a problem.
-        stale: Rows of images that have since been removed or changed. They are not a problem.
-        source_error: Why the images could not be compared with their source, if they could not.
+        stale: Rows that a later run or a withdrawal has given up. They are not a problem.
     """
 
     kind: str
@@ -63,13 +67,22 @@ class RowCheck:
     failed: Tally = field(default_factory=Tally)
     foreign: Tally = field(default_factory=Tally)
     unreadable: Tally = field(default_factory=Tally)
+    changed: Tally = field(default_factory=Tally)
+    unreachable: Tally = field(default_factory=Tally)
     staged: Tally = field(default_factory=Tally)
     stale: Tally = field(default_factory=Tally)
-    source_error: str = ""
 
     def get_problems(self) -> dict[str, Tally]:
         """Return, by name, the tallies that must all be zero for the run to pass the check."""
-        names = ("missing", "duplicate", "failed", "foreign", "unreadable")
+        names = (
+            "missing",
+            "duplicate",
+            "failed",
+            "foreign",
+            "unreadable",
+            "changed",
+            "unreachable",
+        )
         return {name: getattr(self, name) for name in names}
 
     def get_tallies(self) -> dict[str, Tally]:
@@ -78,7 +91,7 @@ class RowCheck:
 
 
 def verify_run(run: RunDir, plugins: Sequence[str] = ()) -> RowCheck:
-    """Check a run for missing, duplicate, failed, foreign and unreadable rows.
+    """Check a run for missing, duplicate, failed, foreign and unreadable rows, and changed images.
 
     This reads every byte of every result file.
     """
@@ -101,8 +114,8 @@ def verify_run(run: RunDir, plugins: Sequence[str] = ()) -> RowCheck:
     keys_by_shard = {shard.shard: shard.keys for shard in balance.shards}
     earlier_keys = [x.images for x in recorded if x.images and x.state == "superseded"]
     _check_unknown_samples(check, run, readable_parts, keys_by_shard, earlier_keys, method_names)
-    _check_sources(check, run, balance.shards, plugins)
     _check_surveys(check, surveys, method_names)
+    _check_sources(check, run, balance.shards, plugins)
     _check_other_files(check, run)
     return check
 
@@ -169,7 +182,7 @@ def _check_unknown_samples(
     for (shard, is_stale), n_rows in sorted(counts.items(), key=str):
         rows = format_count(n_rows, "rows")
         if is_stale:
-            check.stale.add(n_rows, f"{shard}: {rows} of removed or changed images")
+            check.stale.add(n_rows, f"{shard}: {rows} of removed, changed or withdrawn images")
         else:
             subject = "samples that are" if shard in keys_by_shard else "a shard that is"
             check.foreign.add(n_rows, f"{shard}: {rows} of {subject} not in the dataset")
@@ -180,26 +193,26 @@ def _check_sources(
 ) -> None:
     """Add to `check` the rows of images that have changed or left their dataset since the run."""
     table = ImageTable.load(run)
-    if not table.origins:
+    if not table.origins or check.unreadable.count:
         return
     n_rows = {
         (shard, key): count
         for shard, keys, _, stored in shards
         for key, count in zip(keys.to_pylist(), stored.row_counts_nW.sum(1).tolist(), strict=True)
     }
-    names = zip(*(table.rows[x].to_pylist() for x in ("dataset", "shard", "key")), strict=True)
-    images = [image for image in names if image[1:] in n_rows]
-    stale, unchanged = set(), set()
-    for found, selections in locate_run_images(run, images, plugins, table):
-        check.source_error = check.source_error or found.error or ""
-        if found.error is None:
-            stale |= {(shard, key) for dataset, shard, key in images if dataset == found.data.name}
-        for index, positions in selections:
-            keys = set(index.keys.take(positions).to_pylist())
-            keys.difference_update(found.find_changed(run, [(index, positions)]))
-            unchanged |= {(index.shard, key) for key in keys}
-    for shard, key in sorted(stale - unchanged):
-        check.stale.add(n_rows[shard, key], f"{shard} {key} has changed or gone since the run")
+    current, columns = open_rows(run.out, run.kind), ["dataset", "shard", "key"]
+    by_part = current.map_part_tables(columns, lambda _, rows: find_distinct_rows(rows, columns)[0])
+    images = {
+        image
+        for image in chain.from_iterable(by_part)
+        if image[1:] in n_rows and image in table.records
+    }
+    located = locate_run_images(current, sorted(images), plugins, table)
+    if located.missing and located.errors:
+        check.unreachable.examples.append(located.errors[0])
+    for change in find_source_changes(current, located):
+        tally = check.unreachable if change.kind == "missing" else check.changed
+        tally.add(n_rows[change.shard, change.key], f"{change.shard} {change.describe()}")
 
 
 def _check_surveys(
