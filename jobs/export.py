@@ -4,11 +4,12 @@
     pixel-quorum export out=runs/mine what=mask top=4
     pixel-quorum export out=runs/mine what=masked top=flip format=tar
     pixel-quorum export out=runs/mine what=heat format=npy only=[gradcam,moxi_fast]
+    pixel-quorum export out=runs/mine what=code to=for-coauthor
 
-`steps` and `pairs` are Parquet tables. For all other exports, <to>/index is a Parquet table that
-lists the files. Running the command again writes the missing and outdated files, and deletes those
-whose rows are gone. The files of methods that `only` leaves out stay. docs/exports.md explains the
-columns.
+`steps` and `pairs` are Parquet tables. `code` holds your functions and the list of the images.
+For all other exports, <to>/index is a Parquet table that lists the files. Running the command again
+writes the missing and outdated files, and deletes those whose rows are gone. The files of methods
+that `only` leaves out stay. docs/exports.md explains the columns.
 """
 
 from dataclasses import dataclass, field
@@ -71,6 +72,9 @@ def main(settings: dict[str, Any]) -> None:
         wait_s=config.lock.wait_s,
         progress=partial(show_progress, "exported", unit="orders" if is_table else "maps"),
     )
+    if config.what == "code":
+        print(f"{result.to} lists the images, and holds any code of yours with the secrets in it.")
+        return
     if result.failed:
         left_out = "orders" if is_table else noun
         print(f"{result.failed:,} {left_out} were left out, because their rows have failed.")

@@ -122,6 +122,12 @@ def _submit(backend: Backend, config: SubmitConfig) -> None:
     _reject_credentials(
         [*variables, *config.submit.get("setup", ()), *config.submit.get("pip", ())]
     )
+    if job.typed_overrides != list(job.overrides):
+        print(
+            "The submission holds a copy of the source files of your functions, with any secret in "
+            "them. Whoever can list submissions can read it.",
+            file=sys.stderr,
+        )
     backend.validate(job, id, is_dry_run=config.action == "dry_run")
     if config.action == "dry_run":
         print(backend.preview(inspect_inputs(job, backend, is_offline=True), id))

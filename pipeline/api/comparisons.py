@@ -305,7 +305,7 @@ def _format_workers(workers: Any, settings: Sequence[str]) -> str:
 def _format_choice(setting: str, entries: Any, run: Storage, functions: dict[str, Any]) -> str:
     """Build the Hydra override `methods=[...]` or `metrics=[...]` from Python objects.
 
-    The caller's functions are stored in the run directory, and added to `functions`.
+    The caller's functions are kept for the run directory, and added to `functions`.
     """
     if isinstance(entries, Mapping):
         named = [(str(name), entry) for name, entry in entries.items()]

@@ -15,6 +15,7 @@ from torch import Tensor, nn
 from ..core.components import compute_fingerprint
 from ..core.components.user_code import describe_code
 from ..core.facts import Source
+from ..core.system.cache_directory import open_private_directory
 from ..core.system.torch_state import seed_host_generator
 from ..data.classes.class_matching import N_IMAGENET_CLASSES
 from ..errors import UsageError
@@ -141,6 +142,8 @@ def save_for_workers(
         outputs = _format_outputs(restore_softmax(adapted), example_1CHW)
         name = name_module(copy, class_names, outputs)
         code = compute_fingerprint([name, _describe_lasting_state(module, adapted, example_1CHW)])
+    # The user's code, and the values that it holds, stay out of the run directory.
+    directory = open_private_directory() if has_own_code(module) else directory
     file = save_module(copy, directory, class_names, outputs, code)
     variant = f"+{code[:4]}" if is_modified(module) else ""
     has_one_logit = expand_binary_logit in getattr(adapted, "steps", ())

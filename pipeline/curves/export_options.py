@@ -16,6 +16,7 @@ FORMATS = {
     "masked": ("png", "npy", "tar"),
     "steps": ("parquet",),
     "pairs": ("parquet",),
+    "code": ("zip",),
 }
 """The file formats of each kind of export. The first is the default."""
 MASK_KINDS = ("mask", "masked")
@@ -111,7 +112,7 @@ class ExportOptions:
     @property
     def folder(self) -> str:
         """The default destination, relative to the run directory."""
-        if self.what in TABLE_KINDS:
+        if self.what in (*TABLE_KINDS, "code"):
             return self.what
         *words, size = self.description.values()
         is_usual = size == _USUAL_SIZES.get(self.what, "stored")

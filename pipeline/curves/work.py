@@ -40,8 +40,8 @@ from ..data.content import (
     ANSWER_BOXES_INPUT,
     METRIC_BOXES_INPUT,
     PLAYERS_INPUT,
-    hash_image_file,
     add_inputs,
+    hash_image_file,
 )
 from ..inference.answers import attach_question, request_question
 from ..inference.engine import Engine, Task

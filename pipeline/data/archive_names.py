@@ -7,10 +7,10 @@ from pathlib import Path
 
 from braceexpand import UnbalancedBracesError, braceexpand  # pyright: ignore[reportAttributeAccessIssue]
 
+from ..core.system.cache_directory import get_cache_directory
 from ..core.system.credentials import hash_text, hide_pipe, read_pipe_hash
 from ..core.system.files import write_atomically
 from ..core.system.pipe_permission import PIPE_PREFIX
-from .cache_files import get_cache_directory
 
 COMPRESSED_TAR_SUFFIXES = (
     ".tar.gz",

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import numpy as np
 
-from .cache_files import get_cache_directory, prepend_checksum, strip_checksum
+from ..core.system.cache_directory import get_cache_directory
+from .cache_files import prepend_checksum, strip_checksum
 from .encoding import encode_npy
 
 TRIMS_PER_FILL = 16

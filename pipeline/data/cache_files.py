@@ -1,20 +1,11 @@
-"""Locate the cache directory, and protect cache files with a checksum."""
+"""Protect cache files with a checksum."""
 
 import hashlib
-import os
 from pathlib import Path
 
 from ..core.system.files import write_atomically
 
 _CHECKSUM_BYTES = 16
-
-
-def get_cache_directory(kind: str = "index") -> Path:
-    """Return a directory in `$PIXEL_QUORUM_CACHE` or the user's cache, which may not exist yet."""
-    if configured := os.environ.get("PIXEL_QUORUM_CACHE"):
-        return Path(configured) / kind
-    user_cache = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
-    return Path(user_cache) / "pixel-quorum" / kind
 
 
 def prepend_checksum(content: bytes) -> bytes:

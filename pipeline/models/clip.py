@@ -17,7 +17,8 @@ import torch
 from torch import Tensor, nn
 
 from ..core.facts import GIVEN
-from ..data.cache_files import get_cache_directory, read_cache_file, write_cache_file
+from ..core.system.cache_directory import get_cache_directory
+from ..data.cache_files import read_cache_file, write_cache_file
 from ..errors import UsageError
 from . import openclip, timm_clip, transformers_encoders
 from .class_prompts import fill_templates, resolve_class_names, resolve_templates

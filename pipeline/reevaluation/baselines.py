@@ -20,11 +20,13 @@ import pyarrow as pa
 
 from ..audits.repair.retests import Reference
 from ..core.components.metric_settings import join_row_name, split_row_name
-from ..core.components.user_code.functions import copy_functions
+from ..core.components.user_code.functions import copy_user_code
+from ..core.components.user_code.snapshot_files import CODE_FOLDER, find_copied_network
 from ..core.storage import RowKind, RunDir, Storage
 from ..core.storage.extracts import copy_rows
 from ..core.storage.trials import copy_trials
 from ..core.storage.versions import VersionRecord
+from ..core.system.counts import join_words
 from ..core.system.credentials import redact_secrets
 from ..core.system.hidden_settings import restore_settings
 from ..curves.analysis.row_settings import read_row_settings
@@ -49,7 +51,7 @@ class _BaselineRows(RunDir):
 
     def update_command_settings(self, settings: Mapping[str, Any]) -> Mapping[str, Any]:
         """Replace the paths of the files that have moved."""
-        return self.moved.update_settings(settings)
+        return find_copied_network(self.moved.update_settings(settings), self)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -289,10 +291,21 @@ def freeze_baseline(
     pointers, folder = Storage(directory), f"{baseline.name}.rows"
     rows = f"{folder}/{datetime.now(UTC):%Y%m%dT%H%M%S%f}"
     copy = RunDir(pointers.location(rows), run.kind)
+    # The run of a check may have had its code from the copy of another baseline.
+    in_use_by_name = {
+        name.removesuffix(".json"): pointers.read_optional_json(name, dict).get("rows", "")
+        for name in pointers.list_names()
+        if name.endswith(".json")
+    }
+    earlier = [Storage(pointers.location(own)) for own in in_use_by_name.values() if own]
+    if names := copy_user_code(evaluations, [run, *earlier], copy):
+        print(
+            f"{copy.location(CODE_FOLDER)} holds a copy of the code of {join_words(names)}, with "
+            "any secret in it."
+        )
     copy_rows(run, list(baseline.fingerprints.values()), copy)
-    copy_functions(list(evaluations), run, copy)
     copy_trials(run, copy)
-    in_use = pointers.read_optional_json(f"{baseline.name}.json", dict).get("rows", "")
+    in_use = in_use_by_name.get(baseline.name, "")
     for name in pointers.list_names(folder):
         if COPY_PATTERN.fullmatch(name) and f"{folder}/{name}" < min(in_use, rows):
             RunDir(pointers.location(folder, name), run.kind).remove_all()

@@ -165,16 +165,18 @@ def test_vectors_and_label_columns_keep_their_present_and_unknown_labels(folder,
         assert json.loads(samples[1].members["json"])["unknown_labels"] == [1]
 
 
-def test_a_saved_module_is_known_by_its_outputs_and_its_python_version(tmp_path):
+def test_a_saved_module_is_known_by_its_outputs_and_its_python_version(tmp_path, monkeypatch):
     class Reordered(torch.nn.Sequential):
         def forward(self, x):
             return super().forward(x)[:, self.order]
 
+    monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
     module = Reordered(pets.network())
     for module.order in ([0, 1], [1, 0], [0] * 9 + [1], [0] * 8 + [1, 0]):
         command_inputs.build_command(module, [torch.ones(3, 32, 32)], tmp_path, None, None, [])
-    file, *others = tmp_path.glob("inputs/*.pickle")
-    assert len(others) == 3 and len(list(tmp_path.glob(f"inputs/*{VERSION_SUFFIX}"))) == 4
+    file, *others = tmp_path.glob("cache/code-*/*.pickle")
+    assert len(others) == 3 and len(list(file.parent.glob(f"*{VERSION_SUFFIX}"))) == 4
+    assert not list(tmp_path.glob("inputs/*.pickle"))
     file.with_name(file.name + VERSION_SUFFIX).write_text("3.9")
     with pytest.raises(UsageError, match=r"saved by Python 3\.9"):
         PickledNetwork(name=str(file)).load(plugins=["torch"])

@@ -1,16 +1,19 @@
 """Made-up secrets reach no written byte and no output, wherever they are planted."""
 
 import gc
+import gzip
 import io
 import os
 import random
 import shlex
 import shutil
 import string
+import sys
 import tarfile
 import threading
 import zipfile
 from contextlib import nullcontext, redirect_stderr, redirect_stdout, suppress
+from dataclasses import replace
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -25,16 +28,18 @@ import torch
 import yaml
 from PIL import Image
 
+from pixel_quorum import compare_methods
 from pixel_quorum.analysis.report.provenance import collect_provenance
+from pixel_quorum.core.components.user_code.functions import pack_functions, read_arguments
 from pixel_quorum.core.components.user_code.pickling import load_object, save_object
 from pixel_quorum.core.components.user_code.snapshot import (
     Snapshot,
     capture_object,
     capture_reference,
 )
+from pixel_quorum.core.components.user_code.sources import Source
 from pixel_quorum.core.storage import Storage
 from pixel_quorum.core.system.credentials import redact_secrets
-from pixel_quorum.core.system.secret_values import HELD_CREDENTIALS
 from pixel_quorum.core.system.terminal import GuardedStream
 from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.jobs.submit import _reject_credentials
@@ -110,7 +115,6 @@ def run_visibly(job: str, *arguments: str, fails: bool = False) -> str:
 def project(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
-    HELD_CREDENTIALS.clear()
     rng = np.random.default_rng(0)
     for name in ("val.tar", "val-0.tar", "val-1.tar"):
         with tarfile.open(name, "w") as tar:
@@ -310,69 +314,100 @@ def test_source_files_and_modules_are_stored_without_secret_variables(monkeypatc
     assert secret[:-2].encode() not in unpack(content) + unpack(saved)
 
 
-ISSUED, RANDOM, HEX = "hf_" + "aB3x" * 9, "Zq7Lm2Xv9Kd4Rt8Wp1Nc5Yb", "0f3a" * 10
-CONTAINERS = {
-    "dictionary": ("dict(power=2, inner=dict(DB_PASSWORD={!r}))", "['inner']['DB_PASSWORD']"),
-    "attribute": ("SimpleNamespace(key={!r})", ".key"),
-    "list": ("[2, {!r}]", "[1]"),
-    "bytes": ("[{!r}.encode()]", "[0].decode()"),
-    "pairs": ("[('WANDB_API_KEY', {!r})]", "[0][1]"),
-    "text": ("['POWER=2\\nMY_PASSWORD={}\\n']", "[0].split()[1][12:]"),
-    "url": ("['postgres://me:{}@db.invalid/x']", "[0][14:-13]"),
-}
+RANDOM, HEX = "Zq7Lm2Xv9Kd4Rt8Wp1Nc5Yb", "0f3a" * 10
+METHOD_WITH_SECRET = """
+def notify(mail):
+    mail.login("lab", "correct horse")
+
+def ours(model, images, targets, power=3):
+    return images.sum(1) ** power
+"""
+WITH_FUNCTION = (*(word for word in RUN if "methods" not in word), "methods=[mine.py:ours]")
 
 
-@pytest.mark.parametrize("is_file", [False, True])
-@pytest.mark.parametrize(
-    ("container", "secret"),
-    [
-        ("dictionary", "Summer24"),
-        ("attribute", HEX),
-        ("list", RANDOM),
-        ("bytes", ISSUED),
-        ("pairs", HEX),
-        ("text", "Summer24"),
-        ("url", "Summer24"),
-    ],
-)
-def test_only_code_that_reads_its_own_credential_needs_it_later(
-    container, secret, is_file, monkeypatch
-):
-    value, access = CONTAINERS[container]
+def test_code_leaves_the_private_folder_only_for_a_baseline_or_a_coauthor(tmp_path, monkeypatch):
+    Path("mine.py").write_text(METHOD_WITH_SECRET)
+    packed = pack_functions(["mine.py:ours"])
+    monkeypatch.setattr(sys, "orig_argv", ["pixel-quorum", "run", packed])
+    output = run_visibly("run", "./val.tar", *WITH_FUNCTION, "report=false")
+    assert find_secrets(["correct horse", "images.sum", packed], output, "out") == []
+    (private,) = Path("cache").glob("code-*")
+    assert private.stat().st_mode & 0o077 == 0
+
+    promote = ("reevaluate", "out=out", "baseline=base", "promote=true")
+    assert "a copy of the code of ours" in run_visibly(*promote)
+    assert "with the secrets" in run_visibly("export", "out=out", "what=code", "to=given")
+    assert [path.read_text() for path in Path("given").glob("*/*.py")] == [METHOD_WITH_SECRET]
+    assert Path("given/images-val.txt").read_text() == "val.tar Musterfrau\n"
+
+    monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "another machine"))
+    Path("mine.py").unlink()
+    (record,) = Path("out/code").glob(f"{'[0-9a-f]' * 16}.json")
+    assert read_arguments({"snapshot": record.stem}, Storage("out")) == {"power": 3}
+    run_visibly("reevaluate", "out=night", "baseline=base", "plugins=[torch]", "strict=false")
+    assert find_secrets(["correct horse"], "", "night") == []
+    shutil.rmtree(tmp_path / "another machine")
+    run_visibly("reevaluate", "out=night", "baseline=base", "promote=true", "accept=inconclusive")
+    shutil.rmtree("baselines")
+    assert "export what=code" in run_visibly(*promote, fails=True)
+    shutil.copytree("given", "out/code", dirs_exist_ok=True)
+    run_visibly(*promote)
+
+
+def test_a_notebooks_function_and_module_leave_no_secret_in_the_run_directory():
     source = (
-        f"from types import SimpleNamespace\nKEPT = [7, {value.format(secret)}]\n"
-        f"def function(reads):\n    return f'{{KEPT[1]{access}}}' if reads else KEPT[0]\n"
+        "import torch\nPASSWORD = 'correct horse'\n"
+        "class Network(torch.nn.Sequential):\n"
+        "    def log_in(self): return PASSWORD\n"
+        "def ours(model, images, targets): return images.sum(1) * len(PASSWORD)\n"
     )
-    if is_file:  # A module cannot be imported if it converts a missing credential.
-        Path("holder.py").write_text(source.replace(f"{ISSUED!r}.encode()", f"b{ISSUED!r}"))
-        content = capture_reference("holder.py:function").encode()
-    else:
-        exec(source, namespace := {"__name__": "__main__"})
-        content = capture_object(namespace["function"], "function").encode()
+    exec(source, notebook := {"__name__": "__main__"})
+    network = notebook["Network"](torch.nn.Flatten(), torch.nn.Linear(3 * 8 * 8, 2))
+    settings = ["players.grid=2", "report=false", "tracking=disabled", "model.output=softmax"]
+    compare_methods(
+        network,
+        [torch.rand(3, 8, 8)],
+        methods=[notebook["ours"]],
+        metrics=["regions"],
+        out="out",
+        workers=0,
+        settings=settings,
+    )
+    assert find_secrets(["correct horse"], "", "out") == []
+    run_visibly("reevaluate", "out=out", "baseline=base", "promote=true", "plugins=[torch]")
+    shutil.rmtree("cache")
+    run_visibly("reevaluate", "out=night", "baseline=base", "plugins=[torch]", "strict=false")
+
+
+def test_a_credential_that_an_earlier_release_has_left_out_is_needed_only_if_it_is_read(
+    monkeypatch,
+):
+    text = (
+        "KEY = '<pixel-quorum credential KEY_0F3A>'\nfunction = lambda reads: reads and KEY + '!'"
+    )
+    Path("holder.py").write_text("function = print")
+    stored = replace(
+        capture_reference("holder.py:function"), sources={"holder": Source("holder.py", text)}
+    ).encode()
 
     def call(reads):
-        return Snapshot.decode(content).load("function", "cpu")[0](reads)
+        return Snapshot.decode(stored).load("function", "cpu")[0](reads)
 
-    assert secret.encode() not in unpack(content) and call(reads=True) == secret
-    (variable,) = HELD_CREDENTIALS
-    HELD_CREDENTIALS.clear()
-    assert call(reads=False) == 7
-    with pytest.raises(UsageError, match=f"variable {variable} "):
+    assert call(reads=False) is False
+    with pytest.raises(UsageError, match="variable KEY_0F3A "):
         call(reads=True)
-    monkeypatch.setenv(variable, secret)
-    assert call(reads=True) == secret
+    monkeypatch.setenv("KEY_0F3A", HEX)
+    assert call(reads=True) == f"{HEX}!"
 
 
-def test_script_and_comments_of_a_file_leave_no_credential():
+def test_a_copy_of_a_file_lacks_its_script():
     Path("script.py").write_text(
-        f"'Log in with {ISSUED}.'\nfrom __future__ import annotations\n"
-        f"def function(): return NAME  # Formerly {ISSUED}.\n"
+        "def function(): return NAME\n"
         f"if __name__ == '__main__':\n    login(\n        {HEX!r})\nelse:\n    NAME = 'imported'\n"
     )
     content = capture_reference("script.py:function").encode()
-    HELD_CREDENTIALS.clear()
     assert Snapshot.decode(content).load("function", "cpu")[0]() == "imported"
-    assert ISSUED.encode() not in unpack(content) and HEX.encode() not in unpack(content)
+    assert HEX.encode() not in unpack(content)
 
 
 def test_ordinary_values_of_a_function_need_no_variable(monkeypatch):
@@ -390,7 +425,6 @@ def test_ordinary_values_of_a_function_need_no_variable(monkeypatch):
     exec(source, namespace := {"__name__": "__main__"})
     snapshots = [capture_reference("plain.py:function"), capture_object(namespace["function"], "f")]
     contents = [snapshot.encode() for snapshot in snapshots]
-    HELD_CREDENTIALS.clear()
     monkeypatch.delenv("DB_PASSWORD")
     assert [Snapshot.decode(x).load("function", "cpu")[0]() for x in contents] == [values] * 2
 
@@ -438,3 +472,28 @@ def test_share_links_reach_no_report_table_or_tracker(is_private, host):
     assert f"{host}/***" in Path("out/report/index.html").read_text()
     for folder in ("report", "tables", "wandb"):
         assert Path("out", folder).is_dir() and find_secrets(keys, "", f"out/{folder}") == []
+
+
+@pytest.mark.parametrize("path", ["{}.tar", "{}7.tar.gz", "s/{}/{{0..0}}.tar"])
+def test_a_data_set_is_not_named_after_the_key_of_its_link(path, host):
+    link = path.format(RANDOM)
+    Path(link).parent.mkdir(parents=True, exist_ok=True)
+    content = Path("val.tar").read_bytes()
+    Path(link.replace("{0..0}", "0")).write_bytes(
+        gzip.compress(content) if "gz" in link else content
+    )
+    run_visibly("run", f"dataset='http://{host}/{link}'", *RUN)
+    run_visibly("export", "out=out", "what=steps")
+    run_visibly("export", "out=out", "what=mask", "top=1", "format=tar")
+    assert pq.read_table("out/results")["dataset"][0].as_py().startswith("link-")
+    for folder in ("report", "tables", "steps", "maps"):
+        assert find_secrets([RANDOM], "", f"out/{folder}") == []
+
+
+def test_a_run_that_was_named_after_the_key_of_its_link_is_resumed(host):
+    shutil.copy("val.tar", f"{RANDOM}.tar")
+    command = ("run", f"http://{host}/{RANDOM}.tar", *RUN, "report=false")
+    run_visibly(*command, f"dataset.name={RANDOM}")
+    rows = read_row_files("out")
+    run_visibly(*command)
+    assert read_row_files("out") == rows

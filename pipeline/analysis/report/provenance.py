@@ -9,7 +9,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from ...core.components.run_settings import select_row_settings
-from ...core.components.user_code.functions import CODE_FOLDER
+from ...core.components.user_code.snapshot_files import CODE_FOLDER
 from ...core.storage import RunDir, RunView, Storage
 from ...core.storage.provenance import StoredSettings, keep_distinct_settings
 from ...core.system.credentials import redact_secrets
@@ -151,9 +151,10 @@ def list_commands(log: str, out: str, arguments: Sequence[str], *, is_last_only:
 def list_stored_inputs(commands: Sequence[str], out: str) -> list[str]:
     """Name the paths in the run directory at which a call from Python has left its objects."""
     text = "\n".join(commands)
-    functions = re.findall(rf"\b({CODE_FOLDER}/[0-9a-f]{{16}}\.zip):", text)
+    has_functions = re.search(rf"\b{CODE_FOLDER}/[0-9a-f]{{16}}\.zip:", text) is not None
     has_inputs = f"{PurePosixPath(out).name}/inputs/" in text
-    return [*dict.fromkeys(functions), *["inputs"] * has_inputs]
+    folders = {CODE_FOLDER: has_functions, "inputs": has_inputs}
+    return [name for name, is_used in folders.items() if is_used]
 
 
 def _split(command: str) -> Words:

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Literal
 
-from ..components.user_code.functions import CODE_FOLDER
+from ..components.user_code.snapshot_files import CODE_FOLDER
 from .files import Storage
 
 RECORD = f"{CODE_FOLDER}/trials.json"

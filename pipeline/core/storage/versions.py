@@ -16,7 +16,7 @@ from dataclasses import asdict, dataclass, field, replace
 import pyarrow as pa
 
 from ..components import compute_fingerprint
-from ..components.user_code.functions import CODE_FOLDER
+from ..components.user_code.snapshot_files import CODE_FOLDER
 from . import parts
 from .directory import RunDir
 from .extracts import extract_rows, name_methods

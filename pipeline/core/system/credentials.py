@@ -17,7 +17,6 @@ from urllib.parse import quote
 
 from .pipe_permission import PIPE_PREFIX, get_allowed_pipes
 from .secret_values import (
-    HELD_CREDENTIALS,
     ISSUED_TOKEN,
     MIN_SECRET_LENGTH,
     SECRET_WORD,
@@ -168,12 +167,10 @@ def list_secret_values(*, in_error: bool = False) -> list[str]:
 
     The longest value comes first, because a shorter one may be a part of it. A password such as
     `research` is left out, because the same word in a path or a table is no credential.
-    `in_error` includes it and the credentials of the user's code, for the errors of other code.
+    `in_error` includes it, for the errors of other code.
     """
     values = set(find_secret_variables().values())
-    if in_error:
-        values |= {value for value in HELD_CREDENTIALS.values() if len(value) >= MIN_SECRET_LENGTH}
-    else:
+    if not in_error:
         values = {value for value in values if not is_ordinary_name(value)}
     encoded_values = {quote(value, safe="", errors="surrogateescape") for value in values}
     return sorted(values | encoded_values, key=len, reverse=True)

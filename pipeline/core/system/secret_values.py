@@ -11,8 +11,6 @@ from itertools import chain
 MIN_SECRET_LENGTH = 8
 """Shorter values of environment variables are not searched for."""
 MAX_ORDINARY_LENGTH = 20
-HELD_CREDENTIALS: dict[str, str] = {}
-"""The credentials that this process has found in a user's code, by the names of new variables."""
 
 _PASSWORD_WORD = (
     r"secret|password|passwd|passphrase|credentials?|connection[_-]?string|[._]pwd|(?-i:_PASS)"

@@ -16,21 +16,41 @@ WEB_SCHEMES = ("http", "https", "dav", "webdav", "ftp")
 MIN_KEY_LENGTH = 12
 _URL = re.compile(r"\b(\w+)\\*://(?:[^\s/'\"?]*@)?([^\s/'\"?]*)(/(?:(?!,\w+\\*:)[^\s'\"?\\])*)")
 _FILE_NAME = re.compile(r".*\.[a-z][a-z\d]{1,10}\b.*")
+_FILE_OF_IMAGES = re.compile(
+    r"(.*?)(?:[-_]?(?:\d+|\{.*\}))?\.(?:tar|t[gbx]z2?|zip|csv|tsv|parquet|arrow)\b.*", re.IGNORECASE
+)
 
 
 def note_links(text: str) -> None:
     """Let `hide_links` hide the URLs in a text for the rest of the command."""
     replacements = _get_replacements()
     for scheme, host, path in _URL.findall(text) if "://" in text else ():
-        folder, _, last = path.rpartition("/")
-        is_web = scheme in WEB_SCHEMES
-        if is_web and folder and REDACTED not in folder:
+        folder = path.rpartition("/")[0]
+        if scheme in WEB_SCHEMES and folder and REDACTED not in folder:
             replacements[f"{host}{folder}/"] = f"{host}/{_abbreviate(folder)}/"
-        # The key of a link may also have become the name of a data set, a shard or a model.
-        for key in re.findall(r"[\w-]+", folder if _FILE_NAME.fullmatch(last) else path):
+    # The key of a link may also have become the name of a shard or a model.
+    for key in list_link_keys(text):
+        replacements[key] = replacements[key.replace("_", r"\_")] = _abbreviate(key)
+
+
+def list_link_keys(text: str) -> list[str]:
+    """List the random parts of the paths of the URLs in a text.
+
+    The name of a file counts only for images, and without the number of a shard. That of a
+    checkpoint usually ends in a public hash.
+    """
+    keys = []
+    for scheme, _, path in _URL.findall(text) if "://" in text else ():
+        folder, _, last = path.rpartition("/")
+        if images := _FILE_OF_IMAGES.fullmatch(last):
+            path = f"{folder}/{images[1]}"
+        elif _FILE_NAME.fullmatch(last):
+            path = folder
+        for key in re.findall(r"[\w-]+", path):
             is_random = len(key) >= MIN_KEY_LENGTH and not key.isdigit() and looks_random(key)
-            if is_random if is_web else looks_generated(key):
-                replacements[key] = replacements[key.replace("_", r"\_")] = _abbreviate(key)
+            if is_random if scheme in WEB_SCHEMES else looks_generated(key):
+                keys.append(key)
+    return keys
 
 
 def hide_links(value: Any) -> Any:

@@ -1,26 +1,24 @@
-"""Store the name of an environment variable in place of each credential in a user's code.
+"""Store the name of an environment variable in place of its secret value in a copy of some code.
 
-A function or module is stored with its source and the values that it holds. A value from the
-environment becomes a reference to its variable, which must be set when the code is loaded. Any
-other credential gets a new variable, which this process and its workers know. In a later process
-it is a `MissingCredential`, so that only code that reads the credential has to stop.
+The variable must then be set when the code is loaded. Secrets that the code itself spells out are
+not searched for, so such a copy is private unless the user passes it on.
 """
 
-import ast
 import io
 import os
 import pickle
+import pickletools
 import re
 import struct
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import IO, Any, NoReturn
+from typing import IO, Any
 from urllib.parse import quote
 
 from ...errors import UsageError
-from .credentials import find_secret_variables, hash_text
-from .held_credentials import find_credentials, list_pickled_texts, list_source_texts
-from .secret_values import HELD_CREDENTIALS, is_ordinary_name
+from .credentials import find_secret_variables
+from .missing_credentials import MissingCredential
+from .secret_values import is_ordinary_name
 
 PICKLE_PROTOCOL = 2
 """This protocol has no frames, and stores texts and bytes alike as BINUNICODE."""
@@ -29,32 +27,10 @@ _quote = partial(quote, safe="", errors="surrogateescape")
 _referenced_names: set[str] = set()
 
 
-class MissingCredential:
-    """Stands for a credential that was not stored. Every use raises `UsageError`."""
-
-    def __init__(self, text: str):
-        self._text = text
-
-    def _refuse(self, *_: object) -> NoReturn:
-        _, name = _REFERENCE.findall(self._text)[0]
-        raise UsageError(
-            f"Your code reads a credential that it held itself, and which is therefore not stored. "
-            f"Set the environment variable {name} to that credential."
-        )
-
-    def __getattr__(self, name: str) -> NoReturn:
-        if name.startswith("__"):  # Copying the object that holds a credential is no use of it.
-            raise AttributeError(name)
-        self._refuse()
-
-    __getitem__ = __iter__ = __len__ = __contains__ = __hash__ = __eq__ = _refuse
-    __repr__ = __format__ = __bytes__ = __fspath__ = __add__ = __radd__ = __mod__ = _refuse
-
-
 def read_variable(name: str) -> str | None:
     """Return the value of a variable that stored code or settings name, and note it for workers."""
     _referenced_names.add(name)
-    return HELD_CREDENTIALS.get(name, os.environ.get(name))
+    return os.environ.get(name)
 
 
 def note_references(content: bytes) -> None:
@@ -64,8 +40,7 @@ def note_references(content: bytes) -> None:
 
 def collect_referenced_variables() -> dict[str, str]:
     """Return the variables that the code and the settings of this process need on the workers."""
-    named = {name: os.environ[name] for name in sorted(_referenced_names) if name in os.environ}
-    return named | HELD_CREDENTIALS
+    return {name: os.environ[name] for name in sorted(_referenced_names) if name in os.environ}
 
 
 def hide_variables(text: str) -> str:
@@ -73,24 +48,13 @@ def hide_variables(text: str) -> str:
     return _build_hider()(text)
 
 
-def hide_credentials_in_source(source: str) -> str:
-    """Replace the secret variables, and the credentials in strings and comments, by references."""
-    source = hide_variables(source)
-    for text, credentials in reversed(find_credentials(list_source_texts(source)).items()):
-        end = text.start + len(text.value)
-        source = source[: text.start] + _replace_credentials(text.value, credentials) + source[end:]
-    return source
-
-
-def hide_credentials_in_pickle(content: bytes) -> bytes:
-    """Replace the secret variables and other credentials, wherever a pickle's objects hold them."""
-    hide, originals = _build_hider(), list_pickled_texts(content)
-    texts = [text._replace(value=hide(text.value)) for text in originals]
-    found = find_credentials(texts)
+def hide_variables_in_pickle(content: bytes) -> bytes:
+    """Replace the values of the secret variables, wherever a pickle's objects hold them."""
+    hide = _build_hider()
     replacements = {
-        text.start: _encode_text(hidden)
-        for text, original in zip(texts, originals, strict=True)
-        if (hidden := _replace_credentials(text.value, found.get(text, {}))) != original.value
+        start: _encode_text(hidden)
+        for start, text in _iter_pickled_texts(content)
+        if (hidden := hide(text)) != text
     }
     return _replace_texts(content, replacements)
 
@@ -115,32 +79,18 @@ def restore_variables(text: str, escape: Callable[[str], str] = str, *, strict: 
     return _REFERENCE.sub(look_up, text)
 
 
-def parse_restored_source(source: str, file: str) -> ast.Module:
-    """Parse a result of `restore_variables`. An incomplete string becomes a `MissingCredential`."""
-
-    class Marker(ast.NodeTransformer):
-        def visit_Expr(self, node: ast.Expr) -> ast.AST:
-            is_docstring = isinstance(node.value, ast.Constant)
-            return node if is_docstring else self.generic_visit(node)
-
-        def visit_Constant(self, node: ast.Constant) -> ast.AST:
-            if not _REFERENCE.search(text := repr(node.value)):
-                return node
-            module = f"__import__({__name__!r}, fromlist=['*'])"
-            call = ast.parse(f"{module}.MissingCredential({text!r})", mode="eval").body
-            return ast.increment_lineno(call, node.lineno - 1)
-
-    return Marker().visit(ast.parse(source, file))
-
-
 class RestoringUnpickler(pickle.Unpickler):
-    """Loads a result of `hide_credentials_in_pickle`, or any other pickle."""
+    """Loads a result of `hide_variables_in_pickle`, or any other pickle."""
 
     def __init__(self, file: IO[bytes], **options: Any):
         content = file.read()
         if b"<pixel-quorum " in content:
-            texts = [text for text in list_pickled_texts(content) if _REFERENCE.search(text.value)]
-            content = _replace_texts(content, {x.start: _encode_restored(x.value) for x in texts})
+            restored = {
+                start: _encode_restored(text)
+                for start, text in _iter_pickled_texts(content)
+                if _REFERENCE.search(text)
+            }
+            content = _replace_texts(content, restored)
         super().__init__(io.BytesIO(content), **options)
 
     def find_class(self, module: str, name: str, /) -> Any:
@@ -166,13 +116,11 @@ def _build_hider() -> Callable[[str], str]:
     return partial(re.compile("|".join(patterns)).sub, lambda match: references[match[0]])
 
 
-def _replace_credentials(text: str, credentials: Mapping[str, str]) -> str:
-    """Replace each credential in a text by a reference to a variable with a unique name."""
-    for value in sorted(credentials, key=len, reverse=True):
-        name = re.sub(r"\W", "_", f"{credentials[value]}_{hash_text(value)[:4]}").upper()
-        HELD_CREDENTIALS[name] = value
-        text = text.replace(value, f"<pixel-quorum credential {name}>")
-    return text
+def _iter_pickled_texts(content: bytes) -> Iterator[tuple[int, str]]:
+    """Yield the position and the value of each string of a pickle."""
+    for opcode, argument, start in pickletools.genops(content):
+        if opcode.name == "BINUNICODE" and start is not None:
+            yield start, str(argument)
 
 
 def _encode_text(text: str) -> bytes:
@@ -184,7 +132,7 @@ def _encode_restored(text: str) -> bytes:
     """Return the opcodes that create a restored text, or else a `MissingCredential`."""
     if not _REFERENCE.search(text := restore_variables(text)):
         return _encode_text(text)
-    constructor = pickle.GLOBAL + f"{__name__}\nMissingCredential\n".encode()
+    constructor = pickle.GLOBAL + f"{MissingCredential.__module__}\nMissingCredential\n".encode()
     return constructor + _encode_text(text) + pickle.TUPLE1 + pickle.REDUCE
 
 

@@ -22,10 +22,10 @@ from ...core.storage import RunDir
 from ...data import SampleRef
 from ...data.identities import read_identities
 from ...data.members import read_sample_members
-from ...data.source_changes import locate_unchanged_images
 from ...data.sample_columns import READER_THREADS, parse_columns, read_header_columns
 from ...data.selection import ShardSelection
 from ...data.shards import Shards
+from ...data.source_changes import locate_unchanged_images
 from ...data.stored_images import ImageId, ImageRecord, ImageTable
 from ...errors import UsageError
 

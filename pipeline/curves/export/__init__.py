@@ -16,6 +16,7 @@ The argument `what` selects a kind of map or table:
 - `mask` marks the first players of an order, and `masked` is the image in which only they are
   visible (insertion) or hidden (deletion).
 - `steps` and `pairs` are tables, which `export` writes and `load_comparison` returns.
+- `code` is the user's code with the list of the images, which only `export` writes.
 """
 
 from .api import Exported, Map, export, maps, read_table

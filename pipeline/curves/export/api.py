@@ -19,6 +19,7 @@ from ..export_options import MASK_KINDS, TABLE_KINDS, ExportOptions
 from ..rows import CURVES
 from . import tables
 from .boxes import BoxFinder
+from .code import export_code
 from .destination import hold_destination
 from .drawing import Drawing, MapRenderer, Renderer
 from .images import RowImages
@@ -129,6 +130,8 @@ def maps(
     options = ExportOptions.resolve(what, "npy" if what in MASK_KINDS else None, size, top)
     if what in TABLE_KINDS:
         raise UsageError(f"what={what}: This is a table. Use `load_comparison(out).{what}`.")
+    if what == "code":
+        raise UsageError("what=code: These are no maps. Use `export` to write them.")
     selection = _select_checked_rows(open_rows(out, CURVES, rows), options, only, plugins)
     return _iter_maps(
         _create_renderer(selection, RowImages(selection.run, plugins), options, plugins)
@@ -170,7 +173,7 @@ def export(
         format: A format that `export_options.FORMATS` lists for `what`, or None for the first.
         only: The names of the methods to include. By default, all methods are included.
         to: The destination directory or fsspec URL. The default is `<out>/maps/<what>_<format>`,
-            or `<out>/<what>` for a table.
+            or `<out>/<what>` for a table and for the code.
         size: "stored", "input" or "image", as for `maps`. The last two end the default of `to`.
         top: The patches of a mask, as for `maps`. It is part of the default of `to`.
         workers: The number of threads that draw and write maps.
@@ -191,8 +194,14 @@ def export(
     """
     options = ExportOptions.resolve(what, format, size, top)
     run = open_rows(out, CURVES, rows)
-    selection = _select_checked_rows(run, options, only, plugins)
     destination = Storage(to or f"{out.rstrip('/')}/{options.folder}")
+    if what == "code":
+        sizes = export_code(run, destination)
+        n_files = len(sizes)
+        return Exported(
+            to=destination.out, maps=n_files, written=n_files, size=sum(sizes), failed=0
+        )
+    selection = _select_checked_rows(run, options, only, plugins)
     images = RowImages(run, plugins)
     hold = partial(hold_destination, destination, options.description, list_gaps(run), wait_s)
     if what in TABLE_KINDS:

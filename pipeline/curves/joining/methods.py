@@ -18,7 +18,7 @@ import pyarrow as pa
 
 from ...core.components import compute_fingerprint
 from ...core.components.user_code.description import name_changed_parts
-from ...core.components.user_code.functions import CODE_FOLDER
+from ...core.components.user_code.snapshot_files import CODE_FOLDER, SNAPSHOT_FILE
 from ...core.storage import RunDir, rewrite
 from ...core.storage.trials import compare_trials, read_trial_image, save_trials
 from ...core.storage.versions import RowVersion, VersionRecord
@@ -229,7 +229,7 @@ class MethodVersions:
         known = set(run.list_names(CODE_FOLDER))
         for source in self._index.sources:
             for name in source.run.list_names(CODE_FOLDER):
-                if name.endswith(".zip") and name not in known:
+                if SNAPSHOT_FILE.fullmatch(name) and name not in known:
                     run.write(run.path(CODE_FOLDER, name), source.read_file(CODE_FOLDER, name))
                     known.add(name)
 

@@ -21,6 +21,7 @@ from filelock import FileLock, Timeout
 from tqdm import tqdm
 
 from ...core.storage import Storage
+from ...core.system.cache_directory import get_cache_directory
 from ...core.system.command_caches import cache_for_command
 from ...core.system.credentials import hash_text, hide_pipe, read_pipe_hash, redact_secrets
 from ...core.system.error_messages import format_one_line
@@ -30,7 +31,6 @@ from ...core.system.progress_bars import open_progress_bar
 from ...errors import RunError, UsageError
 from ..archive_names import expand_pipe, hash_command, is_pipe, name_archive
 from ..byte_ranges import NotSeekableError, open_range_reader
-from ..cache_files import get_cache_directory
 from ..locations import to_local_path, translate_storage_errors
 from ..moving import get_command_places
 from ..samples import SampleRef, StorageUnavailableError
@@ -153,8 +153,8 @@ class ArchiveCache:
     def fetch(self, source: str) -> Copy:
         """Return the copy of a source, and stream the source unless the copy is up to date.
 
-        Of several processes that need the same copy, one streams and the others wait. Only a resumed
-        run reuses the copy of a `pipe:` command, because nothing tells whether its output changes.
+        Of several processes that need the same copy, one streams and the others wait. Only a
+        resumed run reuses the copy of a `pipe:` command, whose output may change unnoticed.
 
         Raises:
             UsageError: If the source is missing, damaged or too large, or is a command that has

@@ -7,8 +7,8 @@ from contextlib import suppress
 from functools import cache, lru_cache
 from pathlib import Path
 
+from ...core.system.cache_directory import get_cache_directory
 from ...core.system.files import write_atomically
-from ..cache_files import get_cache_directory
 from ..file_types import is_dicom
 from .dicom import DicomError, read_dicom_header
 

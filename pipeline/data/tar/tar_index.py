@@ -10,10 +10,11 @@ from typing import Any
 import fsspec
 import pyarrow as pa
 
+from ...core.system.cache_directory import get_cache_directory
 from ...core.system.file_stamps import is_lasting
 from ...core.system.files import write_atomically
 from ..byte_ranges import RangeReader, open_range_reader
-from ..cache_files import get_cache_directory, prepend_checksum, strip_checksum
+from ..cache_files import prepend_checksum, strip_checksum
 from ..locations import to_local_path, translate_storage_errors
 from ..shard_index import INDEX_SCHEMA, ShardIndex
 from .tar_scan import scan_tar

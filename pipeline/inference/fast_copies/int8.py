@@ -16,8 +16,8 @@ import torch
 from filelock import FileLock
 from torch import Tensor
 
+from ...core.system.cache_directory import get_cache_directory
 from ...data.array_cache import ArrayCache
-from ...data.cache_files import get_cache_directory
 from ...models import Model
 from ...models.customisation import has_customised_layers
 from ...models.loading import hash_weights

@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Any
 
 from ...core.storage import Storage
+from ...core.system.cache_directory import get_cache_directory
 from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.file_stamps import get_file_stamp, is_lasting
 from ...core.system.hidden_settings import restore_settings
 from ...core.system.retry import call_with_retries
-from ...data.cache_files import get_cache_directory
 from ...errors import UsageError
 from .checkpoint_files import INDEX_SUFFIX
 

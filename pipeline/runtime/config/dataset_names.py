@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from ...core.system.credentials import redact_secrets
+from ...core.system.share_links import list_link_keys
 from ...data import build_dataset
 from ...data.archive_names import is_archive, is_pipe, remove_archive_suffix
 from ...data.listings import PATH_SETTINGS
@@ -137,6 +138,11 @@ class _StoredDatasets:
         names = _list_names(settings["dataset"])
         paths = _list_paths(settings["dataset"])
         folders = _list_folders(paths)
+        link_keys = list_link_keys(" ".join(paths))
+        for name, stored_paths in self.paths_by_name.items():
+            # Earlier releases have named a data set after the key of its link.
+            if paths in stored_paths and any(key in name for key in link_keys):
+                return name
         relatives = [
             name
             for name in self.paths_by_name
@@ -154,7 +160,8 @@ class _StoredDatasets:
                 return name
         numbered = (f"{names[0]}-{number}" for number in count(2))
         used = {*taken, *self.paths_by_name}
-        return next(name for name in chain(names, numbered) if name not in used)
+        public = (name for name in names if not any(key in name for key in link_keys))
+        return next(name for name in chain(public, numbered) if name not in used)
 
     def _is_lengthened(self, name: str, short_name: str) -> bool:
         """Return whether this module may have made a stored name from a shorter name."""

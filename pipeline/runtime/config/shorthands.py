@@ -12,12 +12,13 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ...core.system.credentials import REDACTED, redact_secrets
+from ...core.system.credentials import REDACTED, hash_text, redact_secrets
 from ...core.system.foreign_models import (
     FASTAI_WEIGHTS_ADVICE,
     are_fastai_weights,
     explain_trainer_file,
 )
+from ...core.system.share_links import list_link_keys
 from ...core.system.torch_files import (
     detect_torch_file_kind,
     find_adapter_directory,
@@ -92,10 +93,11 @@ def derive_dataset_name(path: Any) -> str:
 
     Returns:
         The last part of the path that has no wildcard, without its extension and shard number. It
-        is `images` if no usable name remains.
+        is `images` if no usable name remains, and `link-<hash>` in place of the key of a link.
     """
     is_list = isinstance(path, Sequence) and not isinstance(path, str)
     text = str(path[0] if is_list else path)
+    link_keys = list_link_keys(text)
     if is_archive(text):
         file_name = name_archive(text)
         if file_name.lower().endswith(COMPRESSED_TAR_SUFFIXES):
@@ -105,6 +107,8 @@ def derive_dataset_name(path: Any) -> str:
     parts = [part for part in text.split("/") if part and not re.search(r"[*?\[{]", part)]
     last_part = parts[-1] if parts else ""
     name = re.sub(r"([-_]?\d+)?\.tar$|\.(csv|tsv|parquet|arrow|zip)$", "", last_part)
+    if any(key in last_part for key in link_keys):
+        return f"link-{hash_text(name)[:8]}"
     return re.sub(r"[^\w.-]+", "-", name).strip("-.") or "images"
 
 

@@ -6,7 +6,7 @@ from datetime import datetime
 from typing import Any, ClassVar, Protocol, cast
 
 from ...core.components import compute_fingerprint
-from ...core.components.user_code.functions import FUNCTIONS_FLAG
+from ...core.components.user_code.functions import hide_packed_functions
 from ...core.system.exit_statuses import VERDICT_STATUSES
 from ..run.settings import ClusterSettings
 
@@ -56,7 +56,7 @@ class Job:
     @property
     def typed_overrides(self) -> list[str]:
         """The arguments without the packed files, which also hold code that is never called."""
-        return [word for word in self.overrides if not word.startswith(FUNCTIONS_FLAG)]
+        return hide_packed_functions(self.overrides)
 
     @property
     def cells(self) -> list[Mapping[str, Any]]:

@@ -16,6 +16,7 @@ import numpy as np
 import wandb
 
 from ...analysis.report.document import Chart
+from ...core.components.user_code.functions import hide_packed_functions
 from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import end_sentence, format_one_line
@@ -260,7 +261,8 @@ def _init_run(
         os.environ["WANDB_ERROR_REPORTING"] = "false"
     original_argv = sys.argv
     # W&B stores the command line.
-    sys.argv = sys.argv[:1] if is_private else hide_links(redact_secrets(sys.argv))
+    shown = hide_links(redact_secrets(hide_packed_functions(sys.argv)))
+    sys.argv = sys.argv[:1] if is_private else shown
     try:
         with hide_agent():
             return wandb.init(

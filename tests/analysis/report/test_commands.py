@@ -46,9 +46,9 @@ def assert_reproduced(out: str, *others: str) -> None:
     assert match
     for folder in (out, *others):
         shutil.move(folder, f"{folder}-of-the-author")
-    for name in re.findall(rf"<code>{out}/(code/.*?)</code>", page):
-        Path(out, name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(f"{out}-of-the-author/{name}", f"{out}/{name}")
+    if f"<code>{out}/code</code>" in page:
+        arguments = (f"out={out}-of-the-author", "what=code", f"to={out}/code")
+        assert run_job_inline("export", *arguments) == 0
     for command in html.unescape(match[1]).splitlines():
         assert run_job_inline(*shlex.split(command)[1:], *[QUIET] * (QUIET not in command)) == 0
     assert read_numbers(out) == numbers

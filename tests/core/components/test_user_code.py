@@ -171,3 +171,22 @@ def test_a_file_that_cannot_be_used_is_explained(tmp_path, text, message):
     (tmp_path / "mine.py").write_text(text)
     with pytest.raises(UsageError, match=message):
         capture_reference(f"{tmp_path}/mine.py:ours")
+
+
+@pytest.mark.thorough
+def test_a_child_process_imports_the_snapshot_and_not_the_edited_file(tmp_path):
+    file = tmp_path / "pooled/work.py"
+    file.parent.mkdir()
+    file.with_name("__init__.py").touch()
+    file.write_text(
+        "from concurrent.futures import ProcessPoolExecutor\n"
+        "from multiprocessing import get_context\n"
+        "def helper(): return 1, __file__\n"
+        "def ours():\n"
+        "    with ProcessPoolExecutor(1, get_context('spawn')) as pool:\n"
+        "        return pool.submit(helper).result()\n"
+    )
+    function, importer = capture_reference(f"{file}:ours").load("ours", "cpu")
+    file.write_text(file.read_text().replace("return 1", "return -1"))
+    with importer.activate():
+        assert function() == (1, str(file))

@@ -7,8 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 from pixel_quorum.core.system import files as system
+from pixel_quorum.core.system.cache_directory import get_cache_directory
 from pixel_quorum.core.system.ray_token import create_ray_token, read_ray_token
-from pixel_quorum.data.cache_files import get_cache_directory
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config.composition import expand_home_paths
 

@@ -1,4 +1,4 @@
-"""Name a user's function in settings, store it in the run directory, and load it on a worker.
+"""Name a user's function in settings, keep its snapshot, and load it on a worker.
 
 Settings hold only the hash of a function's snapshot. A process can run a snapshot only after it has
 admitted it: a command admits what its arguments name, and a worker what its driver sends. A command
@@ -13,7 +13,7 @@ import os
 import re
 import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Any
@@ -33,18 +33,25 @@ from .snapshot import (
     is_method_object,
     load_hidden_json,
 )
+from .snapshot_files import (
+    CODE_FOLDER,
+    DIGEST_PATTERN,
+    SUBMITTED_OWNER,
+    Directory,
+    keep_snapshot,
+    list_private_networks,
+    read_defaults,
+    read_snapshot,
+    write_private_snapshot,
+)
 from .sources import Source, SourceImporter
 
 logger = logging.getLogger(__name__)
 
-CODE_FOLDER = "code"
 FUNCTIONS_FLAG = "--functions="
 """The start of the argument in which `submit` sends snapshots to a job."""
-Directory = Any
-"""A `Storage`, which belongs to a higher layer."""
-_DIGEST = "[0-9a-f]{16}"
 _REFERENCE = re.compile(r"(?:.+\.py|[\w.]+):[\w.]+")
-_STORED_REFERENCE = re.compile(rf"{CODE_FOLDER}/({_DIGEST})\.zip:([\w%.~-]+)")
+_STORED_REFERENCE = re.compile(rf"{CODE_FOLDER}/({DIGEST_PATTERN})\.zip:([\w%.~-]+)")
 _ADMITTED: dict[str, Snapshot] = {}
 _CAPTURED: dict[str, Snapshot] = {}
 """The snapshot of each reference in this command, so that all cells of a sweep get the same."""
@@ -81,7 +88,9 @@ class UserFunction(Component):
     def identity(self) -> dict[str, Any]:
         """What enters the fingerprint. A subclass adds its own settings."""
         code = self.code_version or self.snapshot
-        if not re.fullmatch(_DIGEST, str(code)):  # Different functions may declare one version.
+        if not re.fullmatch(
+            DIGEST_PATTERN, str(code)
+        ):  # Different functions may declare one version.
             code = [self.name, code]
         return {"code": code, "arguments": self.arguments}
 
@@ -152,10 +161,10 @@ def get_function_name(value: Any) -> str:
 
 
 def store_function(value: Any, directory: Directory, name: str = "") -> str:
-    """Write an object of the caller to a run directory, and return its reference for a command."""
+    """Keep an object of the caller for a run directory, and return its reference for a command."""
     name = name or get_function_name(value)
     snapshot = capture_object(value, name)
-    _write_snapshot(snapshot, directory)
+    keep_snapshot(snapshot, directory)
     return f"{CODE_FOLDER}/{snapshot.digest}.zip:{quote(name, safe='')}"
 
 
@@ -212,7 +221,7 @@ def admit_functions(settings: Any, directory: Directory) -> None:
     """
     for key, node in iter_function_settings(settings):
         if stored := _STORED_REFERENCE.fullmatch(node["function"]):
-            snapshot = _read_snapshot(stored[1], directory)
+            snapshot = read_snapshot(stored[1], [directory])
         else:
             snapshot = _capture_once(node["function"])
         _ADMITTED[snapshot.digest] = snapshot
@@ -228,9 +237,19 @@ def admit_functions(settings: Any, directory: Directory) -> None:
 
 
 def admit_stored_functions(settings: Any, directory: Directory) -> None:
-    """Let this process run the snapshots in a run directory that trusted settings name."""
+    """Let this process run the snapshots of a run directory that trusted settings name."""
     for _, node in iter_function_settings(settings):
-        _ADMITTED[node["snapshot"]] = _read_snapshot(node["snapshot"], directory)
+        _ADMITTED[node["snapshot"]] = read_snapshot(node["snapshot"], [directory])
+
+
+def collect_snapshots(settings: Any) -> list[Snapshot]:
+    """Return the admitted snapshots that some settings name, which a driver sends to a worker."""
+    return [get_snapshot(node) for _, node in iter_function_settings(settings)]
+
+
+def admit_snapshots(snapshots: Iterable[Snapshot]) -> None:
+    """Let a worker run the snapshots that its driver has sent."""
+    _ADMITTED.update((snapshot.digest, snapshot) for snapshot in snapshots)
 
 
 def read_arguments(settings: Mapping[str, Any], directory: Directory) -> dict[str, Any]:
@@ -240,22 +259,30 @@ def read_arguments(settings: Mapping[str, Any], directory: Directory) -> dict[st
     """
     if not settings.get("snapshot"):
         return {}
-    defaults = {}
-    with suppress(UsageError):
-        defaults = _read_snapshot(settings["snapshot"], directory).defaults
-    return defaults | dict(settings.get("arguments") or {})
+    return {**read_defaults(settings["snapshot"], directory), **(settings.get("arguments") or {})}
 
 
 def save_functions(settings: Any, directory: Directory) -> None:
-    """Write the admitted snapshots of some settings to a run directory, for its workers."""
-    for _, node in iter_function_settings(settings):
-        _write_snapshot(get_snapshot(node), directory)
+    """Keep the admitted snapshots of some settings for the later commands on a run directory."""
+    for snapshot in collect_snapshots(settings):
+        keep_snapshot(snapshot, directory)
 
 
-def copy_functions(settings: Any, source: Directory, destination: Directory) -> None:
-    """Copy the snapshots that stored settings name to another directory, without running them."""
-    for _, node in iter_function_settings(settings):
-        _write_snapshot(_read_snapshot(node["snapshot"], source), destination)
+def copy_user_code(
+    settings: Sequence[Mapping[str, Any]], sources: Sequence[Directory], destination: Directory
+) -> list[str]:
+    """Copy the functions and private modules of stored settings, and return their names.
+
+    The first of `sources` is their run directory. No code is run.
+    """
+    nodes = {node["snapshot"]: node for _, node in iter_function_settings(list(settings))}
+    files = {f"{digest}.zip": read_snapshot(digest, sources).encode() for digest in nodes}
+    networks = list_private_networks(settings)
+    files |= {file.name: file.read_bytes() for file in networks}
+    for name, content in files.items():
+        destination.write_with_retries(destination.path(CODE_FOLDER, name), content)
+    names = [node["name"] for node in nodes.values()]
+    return [*names, "the network"] if networks else names
 
 
 def get_snapshot(node: Mapping[str, Any]) -> Snapshot:
@@ -270,7 +297,10 @@ def get_snapshot(node: Mapping[str, Any]) -> Snapshot:
 
 def pack_functions(references: Iterable[str]) -> str:
     """Return the argument with which a command needs none of the files that references name."""
-    snapshots = {reference: _capture_once(reference).to_manifest() for reference in references}
+    snapshots = {}
+    for reference in references:
+        write_private_snapshot(_capture_once(reference), SUBMITTED_OWNER)  # For a promotion.
+        snapshots[reference] = _capture_once(reference).to_manifest()
     content = zlib.compress(hide_variables(json.dumps([os.getcwd(), snapshots])).encode(), 9)
     return FUNCTIONS_FLAG + base64.urlsafe_b64encode(content).decode()
 
@@ -292,7 +322,12 @@ def unpack_functions(arguments: Sequence[str]) -> list[str]:
                 for name, (file, text) in values["sources"].items()
             }
             _CAPTURED[reference] = Snapshot(**values | {"sources": sources, "pickled": b""})
-    return [word for word in arguments if word not in packed]
+    return hide_packed_functions(arguments)
+
+
+def hide_packed_functions(arguments: Sequence[str]) -> list[str]:
+    """Return a command line without the code that `pack_functions` has put into it."""
+    return [word for word in arguments if not word.startswith(FUNCTIONS_FLAG)]
 
 
 def _warn_of_changed_values(value: Any, snapshot: Snapshot) -> None:
@@ -309,16 +344,3 @@ def _capture_once(reference: str) -> Snapshot:
     if reference not in _CAPTURED:
         _CAPTURED[reference] = capture_reference(reference)
     return _CAPTURED[reference]
-
-
-def _read_snapshot(digest: str, directory: Directory) -> Snapshot:
-    path = directory.path(CODE_FOLDER, f"{digest}.zip")
-    with translate_errors(
-        f"The stored function {path} cannot be read", "Repeat the call that has stored it."
-    ):
-        return Snapshot.decode(directory.read_with_retries(path))
-
-
-def _write_snapshot(snapshot: Snapshot, directory: Directory) -> None:
-    path = directory.path(CODE_FOLDER, f"{snapshot.digest}.zip")
-    directory.write_with_retries(path, snapshot.encode())

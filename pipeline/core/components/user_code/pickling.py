@@ -22,7 +22,7 @@ import torch
 from ...system.variable_references import (
     PICKLE_PROTOCOL,
     RestoringUnpickler,
-    hide_credentials_in_pickle,
+    hide_variables_in_pickle,
 )
 from .description import is_importable
 
@@ -79,7 +79,7 @@ def pickle_by_value(value: Any, modules: Mapping[ModuleType, Collection[str]]) -
 
 
 def save_object(value: Any, pickler: type[ClassKeepingPickler] | None = None) -> bytes:
-    """Do what `torch.save` does, but store the code too, and no credential."""
+    """Do what `torch.save` does, but store the code too, and no secret variable."""
     buffer = io.BytesIO()
     module = SimpleNamespace(__name__=cloudpickle.__name__, Pickler=pickler or ClassKeepingPickler)
     torch.save(value, buffer, pickle_module=module, pickle_protocol=PICKLE_PROTOCOL)
@@ -141,7 +141,7 @@ class ClassKeepingPickler(cloudpickle.Pickler):
     """A cloudpickler whose output does not modify existing classes when this process loads it.
 
     cloudpickle would replace their methods with copies that no longer see the caller's globals.
-    Credentials are replaced by the names of variables.
+    The values of secret variables are replaced by their names.
     """
 
     def __init__(self, file: Any, *args: Any, **kwargs: Any):
@@ -151,7 +151,7 @@ class ClassKeepingPickler(cloudpickle.Pickler):
     def dump(self, obj: Any) -> None:
         """Write an object to the file. A pickler is used only once."""
         super().dump(obj)
-        self._file.write(hide_credentials_in_pickle(self._buffer.getvalue()))
+        self._file.write(hide_variables_in_pickle(self._buffer.getvalue()))
 
     def reducer_override(self, obj: Any) -> Any:
         """Return cloudpickle's reduction. For a class, its last entry sets the attributes."""

@@ -67,8 +67,8 @@ class Snapshot:
         return compute_fingerprint(self.parts)
 
     def to_manifest(self) -> dict[str, Any]:
-        """Return all but the pickle, with sources that hold no credentials."""
-        sources = {name: source.hide_credentials() for name, source in self.sources.items()}
+        """Return all but the pickle, with only those parts of the sources that an import runs."""
+        sources = {name: source.remove_script() for name, source in self.sources.items()}
         return asdict(self) | {"sources": sources, "pickled": None}
 
     def encode(self) -> bytes:

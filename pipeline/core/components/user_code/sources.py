@@ -3,8 +3,9 @@
 import ast
 import sys
 import warnings
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import cached_property
 from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec
 from importlib.util import decode_source, resolve_name
@@ -12,7 +13,11 @@ from pathlib import Path
 from types import ModuleType
 from typing import NamedTuple
 
-from ...system.variable_references import hide_credentials_in_source, parse_restored_source
+from ...system.cache_directory import open_private_directory
+from ...system.file_names import key_to_path
+from ...system.files import write_atomically
+from ...system.missing_credentials import parse_restored_source
+from ..fingerprints import compute_fingerprint
 from .function_code import iter_imports
 from .ownership import is_own_file, is_own_namespace
 
@@ -28,15 +33,31 @@ class Source(NamedTuple):
         """Read a file in the encoding that it declares."""
         return cls(str(file), decode_source(Path(file).read_bytes()))
 
-    def hide_credentials(self) -> Source:
-        """Return the source without its credentials, and without the script that no import runs."""
-        return self._replace(text=hide_credentials_in_source(_remove_script(self.text)))
+    def remove_script(self) -> Source:
+        """Empty each block below `if __name__ == "__main__":`. Other lines keep their numbers."""
+        lines = self.text.split("\n")
+        with suppress(SyntaxError), warnings.catch_warnings(action="ignore"):
+            for node in ast.parse(self.text).body:
+                if isinstance(node, ast.If) and ast.unparse(node.test) == "__name__ == '__main__'":
+                    start, end = node.lineno - 1, node.body[-1].end_lineno or node.lineno
+                    lines[start:end] = ["if False: pass", *[""] * (end - start - 1)]
+        return self._replace(text="\n".join(lines))
+
+    @property
+    def is_package(self) -> bool:
+        """Whether this is the `__init__.py` of a package."""
+        return Path(self.file).name == "__init__.py"
+
+    def name_file(self, module: str) -> str:
+        """Return the relative path from which Python imports this source as a module."""
+        return module.replace(".", "/") + ("/__init__.py" if self.is_package else ".py")
 
 
 class SourceImporter(MetaPathFinder, Loader):
     """Serves modules from `sources` inside `activate`, and hides them from all other code.
 
-    Two functions can therefore each have a `helpers.py` of their own.
+    Two functions can therefore each have a `helpers.py` of their own. A process that the code
+    starts inherits `sys.path`, and finds a private copy of the snapshot at its beginning.
 
     Attributes:
         sources: The snapshot, by the names of the modules.
@@ -52,6 +73,8 @@ class SourceImporter(MetaPathFinder, Loader):
     @contextmanager
     def activate(self, *folders: str) -> Iterator[None]:
         """Serve imports in the block, and search `folders` first. Imported modules are kept."""
+        if self.sources and not self.records:
+            folders = (self._folder_for_children, *folders)
         absent = self.modules.keys() - sys.modules.keys()
         sys.modules.update({name: self.modules[name] for name in absent})
         sys.meta_path.insert(0, self)
@@ -66,6 +89,10 @@ class SourceImporter(MetaPathFinder, Loader):
                 if sys.modules.get(name) is module:
                     del sys.modules[name]
 
+    @cached_property
+    def _folder_for_children(self) -> str:
+        return _write_modules(self.sources)
+
     def find_spec(
         self, fullname: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
@@ -77,7 +104,7 @@ class SourceImporter(MetaPathFinder, Loader):
         file = Path(self.sources[fullname].file)
         spec = ModuleSpec(fullname, self, origin=str(file))
         spec.has_location = True
-        if file.name == "__init__.py":
+        if self.sources[fullname].is_package:
             spec.submodule_search_locations = [str(file.parent)]
         return spec
 
@@ -115,15 +142,17 @@ class SourceImporter(MetaPathFinder, Loader):
                 return
 
 
-def _remove_script(text: str) -> str:
-    """Empty each block below `if __name__ == "__main__":`. All other lines keep their numbers."""
-    lines = text.split("\n")
-    with suppress(SyntaxError), warnings.catch_warnings(action="ignore"):
-        for node in ast.parse(text).body:
-            if isinstance(node, ast.If) and ast.unparse(node.test) == "__name__ == '__main__'":
-                start, end = node.lineno - 1, node.body[-1].end_lineno or node.lineno
-                lines[start:end] = ["if False: pass", *[""] * (end - start - 1)]
-    return "\n".join(lines)
+def _write_modules(sources: Mapping[str, Source]) -> str:
+    """Write modules to a private folder, and return it. Each still sees its own file's path."""
+    folder = open_private_directory() / f"modules-{compute_fingerprint(dict(sources))}"
+    for name, source in sources.items():
+        lines = [f"__file__ = {source.file!a}"]
+        if source.is_package:
+            lines.append(f"__path__.append({str(Path(source.file).parent)!a})")
+        lines.append(f"exec(compile({source.text!a}, __file__, 'exec'))")
+        if not (path := folder / key_to_path(source.name_file(name))).exists():
+            write_atomically(str(path), "\n".join(lines).encode())
+    return str(folder)
 
 
 def _read_source(spec: ModuleSpec | None) -> Source | None:

@@ -28,6 +28,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Self
 
+from ....core.components.user_code.functions import hide_packed_functions
 from ....core.storage.files import Storage
 from ....core.system.credentials import redact_secrets
 from ....core.system.platforms import refuse_windows
@@ -285,7 +286,7 @@ def _build_holder_record() -> Holder:
         "pid": os.getpid(),
         "started": read_process_start_time(os.getpid()),
         "since": datetime.now(UTC).isoformat(" ", "seconds"),
-        "command": shlex.join(redact_secrets(sys.orig_argv)),
+        "command": shlex.join(redact_secrets(hide_packed_functions(sys.orig_argv))),
         "beats": 0,
         "released": False,
     }

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
-from ....core.components.user_code.functions import CODE_FOLDER
+from ....core.components.user_code.snapshot_files import CODE_FOLDER
 from ....core.storage import CommittedIndex, RunDir
 from ....core.storage.balance import subtract_stored_rows
 from ....core.storage.provenance import StoredSettings, keep_distinct_settings

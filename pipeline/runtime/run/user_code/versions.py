@@ -66,7 +66,7 @@ class UserCode:
         self._tried = trials.try_work(settings, work, sites)
 
     def add_versions(self, request: Request, work: Work) -> Request:
-        """Give each result its version, and store the functions and trials for the workers."""
+        """Give each result its version, and store the functions and their trials."""
         if not self._trials or not (self._code or self._tried):
             return request
         settings = request.settings

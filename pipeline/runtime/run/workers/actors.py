@@ -13,6 +13,7 @@ from typing import Any
 import ray
 from ray.exceptions import OutOfMemoryError, RayError, RayTaskError
 
+from ....core.components.user_code.functions import collect_snapshots
 from ....core.system.file_stamps import COMMAND_ID_VARIABLE, get_command_id
 from ....core.system.reference_location import REFERENCE_VARIABLE
 from ....core.system.running_clock import RunningClock
@@ -74,7 +75,9 @@ class ActorPool(WorkerPool):
         return actor_class.remote(dict(self.settings), self.layout.threads, os.getcwd(), variables)
 
     def call_worker(self, handle: Any, method: str, *args: Any) -> Future:
-        """Call a method of an actor."""
+        """Call a method of an actor, and send along the user's functions that settings name."""
+        if snapshots := collect_snapshots(list(args)):
+            method, args = "call_with_code", (snapshots, method, *args)
         return translate_ray_errors(getattr(handle, method).remote(*args).future())
 
     def _kill_worker(self, handle: Any) -> None:

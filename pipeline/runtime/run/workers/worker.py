@@ -19,8 +19,7 @@ import ray
 
 from ....core.components.options import Settings, read_options
 from ....core.components.user_code.debugging import skip_breakpoints
-from ....core.components.user_code.functions import admit_stored_functions, iter_function_settings
-from ....core.storage import Storage
+from ....core.components.user_code.functions import admit_snapshots, iter_function_settings
 from ....core.system.command_caches import clear_command_caches
 from ....errors import UsageError
 from ..child_signals import give_sigterm_to_children
@@ -31,6 +30,7 @@ from .placement import ActorLayout
 from .worker_output import capture_output
 
 if TYPE_CHECKING:
+    from ....core.components.user_code.snapshot import Snapshot
     from ....inference.game.precision_trial import PrecisionTrial
     from ..user_code.examiner import Examiner
 
@@ -79,23 +79,27 @@ class Worker:
         self.core = WorkerCore(load_configured_model(settings, device), settings, _exit_process)
         self._start_s = time.monotonic() - started_at
 
+    async def call_with_code(
+        self, snapshots: Sequence[Snapshot], method: str, *arguments: Any
+    ) -> Any:
+        """Accept the user's functions that the arguments name, and call another method."""
+        admit_snapshots(snapshots)
+        return await getattr(self, method)(*arguments)
+
     async def examine(
         self, study: str, settings: Settings, question: Callable[[Examiner], Any]
     ) -> Any:
         """Run the user's code for the driver, and return the reply."""
         give_sigterm_to_children()
-        admit_stored_functions(settings, Storage(read_options(RunOptions, settings).out))
         self._output.is_enabled = True
         return await asyncio.to_thread(self.core.examine, study, settings, question)
 
     async def try_mixed_precision(self, study: str, settings: Settings) -> PrecisionTrial | None:
         """Time some images of the next run in fp32 and in mixed precision."""
-        admit_stored_functions(settings, Storage(read_options(RunOptions, settings).out))
         return await asyncio.to_thread(self.core.try_mixed_precision, study, settings)
 
     async def measure_pace(self, study: str, settings: Settings, n_forwards: float) -> Pace | None:
         """Time the GPU and the host on some images of the next run."""
-        admit_stored_functions(settings, Storage(read_options(RunOptions, settings).out))
         return await asyncio.to_thread(
             self.core.measure_pace, study, settings, n_forwards, self._start_s
         )
@@ -130,7 +134,6 @@ class Worker:
             gpu="" if on_cpu else f"{node}/{ray.get_gpu_ids()[0]}",
         )
         options = read_options(RunOptions, settings)
-        admit_stored_functions(settings, Storage(options.out))
         self.core.begin(study, settings, writer_name, layout, share)
         if not self._output.is_enabled:
             clear_command_caches()  # The hidden output of the trials must not count as printed.
