@@ -5,9 +5,11 @@ The plain name of a quantity holds its value for the checkpoint, such as `accura
 """
 
 from collections.abc import Mapping, Sequence
+from datetime import datetime
 from typing import Any
 
 from ..runtime import tracking
+from ..runtime.tracking.metadata import TIME_KEY
 from .accuracy import ACCURACY, CLASS_ACCURACY
 from .age import AGE
 from .collapse import CONFIDENCE
@@ -39,6 +41,8 @@ def _collect_values(
     checkpoint = record.get("checkpoint", {})
     values = {name: record.get(name) for name in ("verdict", "images", "needed", "flips")}
     values |= {name: checkpoint.get(name) for name in ("model", "weights")}
+    if "first" in record:
+        values[TIME_KEY] = datetime.fromisoformat(record["first"]).timestamp()
     values["checkpoint"] = record.get("file")
     values["baseline_weights"] = record.get("baseline", {}).get("weights")
     values["notes"] = " ".join(record.get("notes", ()))

@@ -87,8 +87,8 @@ def test_wandb_gets_typed_names_and_no_empty_keys(project):
     summary = runs["run-aggregate"]["state"]["summary"]
     assert {
         "insertion/saliency/auc_probability",
-        "deletion/refined, imputed, alpha=0.25/auc_probability",
-        "insertion/saliency, average_drop/average_drop",
+        "deletion/refined_imputed_alpha_0_25/auc_probability",
+        "insertion/saliency_average_drop/average_drop",
     } <= summary.keys()
     for key, value in summary.items():
         assert not any(word in key for word in ("judge", "pooling", "confidence", "arguments"))

@@ -78,7 +78,7 @@ def test_each_mean_of_a_run_has_one_value_and_one_mark(project):
         for column, (name, (metric, objective)) in enumerate(zip(names, columns, strict=True), 1):
             labels = {"method": record["method"], "metric": metric, "objective": objective}
             mean = fmean(x["value"] for x in read_rows(out, **labels))
-            title = record["method"] + ", imputed" * (metric == "imputed")
+            title = f"{record['method']}_imputed" if metric == "imputed" else record["method"]
             values = [
                 float(record[name]),
                 fmean(x["value"] for x in scores if labels.items() <= x.items()),

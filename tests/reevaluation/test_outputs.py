@@ -14,6 +14,7 @@ from pixel_quorum.core.storage import RunDir
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
 from pixel_quorum.reevaluation import report
+from pixel_quorum.runtime.tracking.metadata import sanitize_name
 from tests.runtime.tracking.test_staged_files import server, upload  # noqa: F401
 from tests.support import pets
 from tests.support.commands import DEFAULT_METRICS, run_job_inline
@@ -77,7 +78,7 @@ def test_a_sound_night_is_short_and_all_its_outputs_agree(capsys):
     for mean in verdict["means"]:
         method, metric, objective = key = mean["method"], mean["metric"], mean["objective"]
         expected = pytest.approx([side[key] for side in sides])
-        name = f"{objective}/{method}, {metric}/{mean['measure']}"
+        name = f"{objective}/{method}_{metric}/{mean['measure']}"
         assert [mean["before"], mean["now"]] == expected
         assert [logged[f"{name}_before"], logged[name]] == expected
         assert [[float(row["against_value"]), float(row["value"])] for row in drift].count(expected)
@@ -92,7 +93,8 @@ def test_a_sound_night_is_short_and_all_its_outputs_agree(capsys):
     for key, (title, name, values) in shown.items():
         cells = [title, *(f"{value:z.3f}" for value in values), "pass"]
         assert [quantities[key]["before"], quantities[key]["now"]] == pytest.approx(values)
-        assert [logged[f"{name}_before"], logged[name]] == pytest.approx(values)
+        keys = [sanitize_name("key", f"{name}{ending}") for ending in ("_before", "")]
+        assert [logged[own] for own in keys] == pytest.approx(values)
         curves = [
             " to ".join(f"{side[key[1], key[0], objective]:.3f}" for side in sides)
             for objective in ("insertion", "deletion")

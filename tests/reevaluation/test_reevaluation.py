@@ -363,8 +363,8 @@ def test_wandb_receives_verdict_and_alert_and_its_failure_is_not_fatal(tmp_path,
     settings = {"out": str(tmp_path / "g"), "tracking": mode}
     log_history(settings, [result.to_dict()])
     assert wandb_run.summary["verdict"] == "regression"
-    assert wandb_run.summary["auc/moxi, insertion_loss"] == pytest.approx(0.1)
-    assert wandb_run.summary["auc/moxi, insertion/insertion AUC"] == pytest.approx(0.4)
+    assert wandb_run.summary["auc/moxi_insertion_loss"] == pytest.approx(0.1)
+    assert wandb_run.summary["auc/moxi_insertion/insertion_AUC"] == pytest.approx(0.4)
     (alert,) = wandb_run.alerts
     assert alert["level"] == "ERROR" and alert["title"].startswith("regression")
     log_history(settings, [result.to_dict() | {"verdict": x} for x in ("regression", "pass")])

@@ -20,6 +20,7 @@ class WandbServer(ThreadingHTTPServer):
         self.files: dict[str, bytes] = {}
         self.artifacts: set[str] = set()
         self.histories: dict[str, dict[int, dict]] = {}
+        self.deleted_runs: set[str] = set()
 
     def answer(self, operation: str, variables: dict) -> dict:
         """Return the data for a GraphQL request."""
@@ -29,6 +30,8 @@ class WandbServer(ThreadingHTTPServer):
                 project = {"name": "p", "entity": {"name": "team"}}
                 bucket = {"id": "1", "name": variables["name"], "project": project}
                 return {"upsertBucket": {"bucket": bucket}}
+            case "RunResumeStatus":
+                return {"model": {"id": "1", "name": "p", "entity": {"name": "team"}}}
             case "CreateRunFiles":
                 files = [self._offer_upload("files", name) for name in variables["files"]]
                 return {"createRunFiles": {"files": files}}
@@ -66,6 +69,13 @@ class _Handler(BaseHTTPRequestHandler):
                 self.server.histories.setdefault(self.path.split("/")[-2], {}).update(lines)
         elif self.path == "/graphql":
             request = json.loads(body)
+            name = (request.get("variables") or {}).get("name")
+            if request.get("operationName") == "UpsertBucket" and name in self.server.deleted_runs:
+                message = f"run {name} was previously created and deleted; try a new run id"
+                self.send_response(410)
+                self.end_headers()
+                self.wfile.write(json.dumps({"errors": [{"message": message}]}).encode())
+                return
             try:
                 data = self.server.answer(
                     request.get("operationName"), request.get("variables") or {}

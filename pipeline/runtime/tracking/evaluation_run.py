@@ -164,6 +164,8 @@ class EvaluationTracker:
         config = metadata.select_logged_settings(self._settings)
         tracker = open_tracker(self._options, "evaluate", run_id, config)
         if mode != "tensorboard":
-            record = RunRecord(id=run_id, base=base_id, mode=mode, artifact=self._artifact_name)
+            record = RunRecord(
+                id=tracker.run_id, base=base_id, mode=mode, artifact=self._artifact_name
+            )
             records.write_record(storage, record)
         return tracker

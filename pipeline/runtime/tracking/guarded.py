@@ -27,6 +27,7 @@ class GuardedTracker:
         self._is_private = is_private
         self.log_progress = tracker.log_progress  # Trackers read only its counts.
         self.close = tracker.close
+        self.run_id = tracker.run_id
 
     def numbers(self, values: Mapping[str, Any]) -> None:
         """Log final values. For a private tracker, the caller must leave out keys with names."""

@@ -26,10 +26,15 @@ NAME_RULES = {
     "project": (r"[^ -~]|[/\\#?%:]", 128),
     "label": (r"[^ -~]", 128),
     "tag": (r"[^ -~]", 64),
-    "key": (r"\*", 1000),
+    "key": (r"[^a-zA-Z0-9_/]", 1000),
 }
 """The characters that W&B rejects in each kind of name, and the maximum length. A "label" is the
-name of a run or a group, and a "key" is the name of a logged value."""
+name of a run or a group, and a "key" is the name of a logged value, which W&B can sort and filter
+only without these characters."""
+KEY_SEPARATORS = re.compile(r", |[ =.]|(?<=\w)-(?=\w)")
+"""In a key, these become "_" without a hash, so that the usual keys stay readable."""
+TIME_KEY = "checked_at"
+"""The key under which a step of a history has its time, in seconds since 1970."""
 
 
 def resolve_location(out: str) -> str:
@@ -49,11 +54,12 @@ def sanitize_name(kind: str, name: str) -> str:
     `kind` is a key of `NAME_RULES`. A valid name is unchanged. In any other name, rejected
     characters become "_", the length is limited, and a hash of the original name is appended.
     """
-    name = hide_links(name)
+    name = KEY_SEPARATORS.sub("_", hide_links(name)) if kind == "key" else hide_links(name)
     rejected_pattern, max_length = NAME_RULES[kind]
     if len(name) <= max_length and not re.search(rejected_pattern, name):
         return name
-    suffix = f"-{compute_fingerprint(name)[:8]}"
+    separator = "_" if kind == "key" else "-"
+    suffix = f"{separator}{compute_fingerprint(name)[:8]}"
     return re.sub(rejected_pattern, "_", name)[: max_length - len(suffix)] + suffix
 
 

@@ -3,7 +3,7 @@
 import json
 import secrets
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, fields
+from dataclasses import asdict, dataclass, fields, replace
 
 from ...core.storage import Storage
 
@@ -47,6 +47,14 @@ def read_records(storage: Storage) -> list[RunRecord]:
         stored = json.loads(storage.fs.cat_file(storage.path(RECORDS_DIRECTORY, name)))
         records.append(RunRecord(**{key: stored[key] for key in stored.keys() & field_names}))
     return records
+
+
+def replace_run_id(storage: Storage, old_id: str, new_id: str) -> None:
+    """Let the record of a run that W&B has refused name the run that continues it."""
+    for record in read_records(storage):
+        if record.id == old_id:
+            write_record(storage, replace(record, id=new_id))
+            storage.remove(storage.path(RECORDS_DIRECTORY, f"{old_id}.json"))
 
 
 def write_record(storage: Storage, record: RunRecord) -> None:

@@ -202,7 +202,7 @@ def _log_values(
 def _claim_run(options: TrackingOptions, record: RunRecord) -> str:
     """Return the ID of the earlier run that a result extends, or else a new ID.
 
-    W&B cannot resume an offline run. Its folder is removed, because the new one repeats all steps.
+    The folder of an earlier offline run is removed, because the new one repeats all steps.
     """
     storage = Storage(options.out)
     for earlier in records.read_records(storage):
@@ -246,7 +246,7 @@ def _open_run(
         raise
     tracker.close()
     if options.mode != "tensorboard":
-        records.write_record(Storage(options.out), record)
+        records.write_record(Storage(options.out), replace(record, id=tracker.run_id))
 
 
 @contextmanager

@@ -5,6 +5,7 @@ to the rows of its evaluations only online, so that link is added after the uplo
 """
 
 import logging
+import re
 import shutil
 import subprocess
 import sys
@@ -28,6 +29,8 @@ from .staged_files import list_missing_files
 logger = logging.getLogger(__name__)
 
 SYNCED_SUFFIX = ".synced"
+DELETED_RUN = re.compile(r"\bdeleted\b|\b410\b")
+"""Matches the line in which W&B refuses the ID of a deleted run."""
 
 
 @dataclass(frozen=True)
@@ -61,7 +64,11 @@ def upload_offline_runs(settings: Mapping[str, Any]) -> tuple[int, int]:
     if options.entity:
         charts.publish_preset(options.entity)
     project = sanitize_name("project", options.project)
-    last_message = _run_wandb_sync(storage, pending_runs, project, options.entity)
+    flags = ["--project", project, *(["--entity", options.entity] if options.entity else [])]
+    output = _run_wandb_sync(storage, pending_runs, flags)
+    for name in _list_deleted_runs(pending_runs, output):
+        output = _upload_under_new_id(storage, name, flags)
+    last_message = output.splitlines()[-1].strip().removeprefix("wandb: ")
     n_failed = sum(not _is_synced(storage, name) for name in pending_runs)
     if n_failed:
         raise RunError(
@@ -84,24 +91,42 @@ def link_artifacts(run_records: Sequence[RunRecord], project: str, entity: str |
         logger.error("The runs were uploaded, but without the lineage of artifacts: %s", error)
 
 
+def _list_deleted_runs(run_names: Sequence[str], output: str) -> list[str]:
+    """List the offline runs whose IDs the server has refused, because the user has deleted them."""
+    refusals = "\n".join(filter(DELETED_RUN.search, output.splitlines()))
+    return [name for name in run_names if _read_run_id(name) in refusals]
+
+
+def _upload_under_new_id(storage: Storage, run_name: str, flags: Sequence[str]) -> str:
+    """Upload an offline run as a new run, which later commands extend. Return W&B's output."""
+    old_id = _read_run_id(run_name)
+    new_id = records.create_run_id(old_id.partition("-")[0], "offline")
+    output = _run_wandb_sync(storage, [run_name], [*flags, "--id", new_id])
+    if _is_synced(storage, run_name):
+        logger.error("W&B has deleted the run %s, so it continues as %s.", old_id, new_id)
+        records.replace_run_id(storage, old_id, new_id)
+    return output
+
+
+def _read_run_id(run_name: str) -> str:
+    """Return the ID in the name of a folder such as `offline-run-<time>-<id>`."""
+    return run_name.split("-", 3)[-1]
+
+
 def _is_synced(storage: Storage, run_name: str) -> bool:
     """Return whether W&B has marked an offline run as uploaded."""
     return any(name.endswith(SYNCED_SUFFIX) for name in storage.list_names("wandb", run_name))
 
 
-def _run_wandb_sync(
-    storage: Storage, run_names: Sequence[str], project: str, entity: str | None
-) -> str:
-    """Run `wandb sync` and return the last line of its output.
+def _run_wandb_sync(storage: Storage, run_names: Sequence[str], flags: Sequence[str]) -> str:
+    """Run `wandb sync` and return its output.
 
     It uploads copies of the runs, whose markers are copied back even after an interrupt.
 
     A failure of the command is not raised. Without any output, the result is a text with its exit
     status.
     """
-    command = [sys.executable, "-m", "wandb", "sync", "--project", project]
-    if entity:
-        command += ["--entity", entity]
+    command = [sys.executable, "-m", "wandb", "sync", *flags]
     with tempfile.TemporaryDirectory() as temporary_directory:
         root = Path(temporary_directory)
         for name in run_names:
@@ -116,10 +141,7 @@ def _run_wandb_sync(
             for marker in root.glob(f"*/*{SYNCED_SUFFIX}"):
                 path = storage.path("wandb", marker.parent.name, marker.name)
                 storage.fs.pipe_file(path, marker.read_bytes())
-    output = f"{process.stdout}\n{process.stderr}".strip()
-    if not output:
-        return f"exit status {process.returncode}"
-    return output.splitlines()[-1].strip().removeprefix("wandb: ")
+    return f"{process.stdout}\n{process.stderr}".strip() or f"exit status {process.returncode}"
 
 
 def _copy_run(storage: Storage, name: str, destination: Path) -> None:

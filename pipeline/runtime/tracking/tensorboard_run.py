@@ -28,6 +28,7 @@ class TensorBoardRun:
         directory = Path(Storage(options.out).path("tensorboard", f"{job}-{run_id}"))
         for events in directory.glob("events.out.tfevents.*"):
             events.unlink()
+        self.run_id = run_id
         self._writer = tensorboard.SummaryWriter(str(directory))
         config_table = _format_markdown(["setting", "value"], sorted(flatten_settings(config)))
         self._writer.add_text("config", config_table)

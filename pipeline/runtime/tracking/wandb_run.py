@@ -23,7 +23,7 @@ from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.share_links import hide_links
 from ...errors import RunError
 from . import charts, records
-from .metadata import get_directory_name, resolve_location, sanitize_name
+from .metadata import TIME_KEY, get_directory_name, resolve_location, sanitize_name
 from .options import TrackingOptions
 from .results import TrackedResults
 from .staged_files import stage_files_in
@@ -45,9 +45,13 @@ class WandbRun:
 
     In online mode, an existing run with the same ID is resumed. If W&B cannot be reached, the run
     becomes an offline run.
+
+    Attributes:
+        run_id: The ID to record, which is new if the server has refused the requested ID.
     """
 
     def __init__(self, options: TrackingOptions, job: str, run_id: str, config: Mapping[str, Any]):
+        self.run_id = run_id
         self._storage = Storage(options.out)
         self._is_online = options.mode == "online"
         # W&B needs a local directory in which it can change modes. Otherwise `close` copies it.
@@ -67,13 +71,12 @@ class WandbRun:
         if options.run_label:
             name += f"-{options.run_label}"
         if self._is_online:
+            is_resumed = any(x.id == run_id for x in records.read_records(self._storage))
             try:
-                self.run = _init_run("online", name, arguments, options.private)
+                self.run = self._start_online(name, arguments, options.private, is_resumed)
             except Exception as error:
                 self._switch_to_offline("W&B could not start an online run", error)
-                is_resumed = any(x.id == run_id for x in records.read_records(self._storage))
-                # The same service would refuse a second run with this ID. A run to resume may have
-                # been deleted, and W&B then refuses its ID for ever.
+                # The same service would refuse a second run with this ID, and so may the server.
                 if not shut_down_service() or is_resumed:
                     arguments["id"] = records.create_run_id(run_id, "offline")
         if not self._is_online:
@@ -102,13 +105,15 @@ class WandbRun:
 
     def numbers(self, values: Mapping[str, Any]) -> None:
         """Log final values by storing them in the run's summary."""
-        self.run.summary.update(dict(values))
+        self.run.summary.update(_sanitize_keys(values))
 
     def log_history(self, steps: Sequence[Mapping[str, Any]]) -> None:
         """Log the steps that the run lacks. The summary keeps no value of an earlier step."""
         for values in steps[min(self.run.step, len(steps) - 1) :]:
-            self.run.log(dict(values))
-        self.run.summary.update({key: steps[-1].get(key) for values in steps for key in values})
+            # W&B would stamp an earlier step with the time at which it is logged again.
+            stamp = {"_timestamp": values[TIME_KEY]} if TIME_KEY in values else {}
+            self.run.log(_sanitize_keys(values) | stamp)
+        self.numbers({key: steps[-1].get(key) for values in steps for key in values})
 
     def log_artifact(self, name: str, kind: str, paths: Sequence[str], uses: Sequence[str]) -> None:
         """Log an artifact with references to those of the paths that exist.
@@ -175,6 +180,22 @@ class WandbRun:
         if not self._is_in_place:
             self._move_offline_runs_to_storage()
 
+    def _start_online(
+        self, name: str, arguments: Mapping[str, Any], is_private: bool, is_resumed: bool
+    ) -> Any:
+        """Start an online run. W&B refuses the ID of a deleted run for ever, in several ways."""
+        try:
+            return _init_run("online", name, arguments, is_private)
+        except Exception:
+            if not is_resumed:
+                raise
+        new_id = records.create_run_id(self.run_id.partition("-")[0], "online")
+        run = _init_run("online", name, {**arguments, "id": new_id}, is_private)
+        logger.error("W&B cannot resume the run %s, so it continues as %s.", self.run_id, new_id)
+        records.replace_run_id(self._storage, self.run_id, new_id)
+        self.run_id = new_id
+        return run
+
     def _is_free_of_links(self, path: str) -> bool:
         """Check that no file at a path is named after a share link, as a file of rows may be."""
         files = self._storage.fs.find(self._storage.path(path))
@@ -210,7 +231,7 @@ class WandbRun:
 
     def _log_final_values(self, results: TrackedResults) -> None:
         """Log a study's numbers and texts, telling W&B for each mean which direction is best."""
-        values = {sanitize_name("key", name): value for name, value in results.values.items()}
+        values = _sanitize_keys(results.values)
         directions = {
             sanitize_name("key", name): direction
             for name, direction in results.directions.items()
@@ -233,6 +254,7 @@ class WandbRun:
                 series[sanitize_name("key", name)] = band.mean_G
                 series[sanitize_name("key", f"{name}_low")] = band.low_G
                 series[sanitize_name("key", f"{name}_high")] = band.high_G
+        axis = sanitize_name("key", axis)
         self._define_hidden_metric(axis, summary="none")
         series = {key: values_G for key, values_G in series.items() if not np.isnan(values_G).all()}
         for key in series:
@@ -245,8 +267,11 @@ class WandbRun:
 
     def _define_hidden_metric(self, key: str, **metric_options: str) -> None:
         """Define a metric that gets no automatic panel."""
-        # W&B would read an unescaped dot as a level of nesting.
-        self.run.define_metric(key.replace(".", r"\."), hidden=True, **metric_options)
+        self.run.define_metric(key, hidden=True, **metric_options)
+
+
+def _sanitize_keys(values: Mapping[str, Any]) -> dict[str, Any]:
+    return {sanitize_name("key", name): value for name, value in values.items()}
 
 
 def _init_run(

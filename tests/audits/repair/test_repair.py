@@ -85,7 +85,7 @@ def test_the_reported_rates_are_those_of_the_saved_weights(out, repaired):
     page = (out / "repairs/1/report/index.html").read_text()
     assert "no longer detectable" in page and page.count("<small>its control") == 3
     (logged,) = out.glob("wandb/offline-run-*")
-    assert "context-0/alone/after_high" in json.dumps(read_wandb_run(logged)["state"])
+    assert "context_0/alone/after_high" in json.dumps(read_wandb_run(logged)["state"])
 
 
 def test_a_cost_that_few_images_cannot_rule_out_leaves_the_repair_undecided(repaired):

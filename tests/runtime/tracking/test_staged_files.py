@@ -8,8 +8,9 @@ import pytest
 import wandb
 
 from pixel_quorum.analysis.report.document import Pictures
+from pixel_quorum.core.storage import Storage
 from pixel_quorum.runtime import tracking
-from pixel_quorum.runtime.tracking import sync
+from pixel_quorum.runtime.tracking import records, sync
 from pixel_quorum.runtime.tracking.staged_files import stage_files_in
 from pixel_quorum.studies.base import registry
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
@@ -94,3 +95,20 @@ def test_a_staged_file_has_ordinary_permissions(tmp_path):
         staged = Path(wandb.Artifact("a", "table").add_file(str(table)).local_path)
     assert staged.is_relative_to(run_folder)
     assert staged.stat().st_mode == table.stat().st_mode
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("mode", ["online", "offline"])
+def test_the_nights_keep_their_dates_and_outlive_a_deleted_run(mode, server):
+    settings = {"out": "run", "tracking": {"mode": mode, "project": "p"}}
+    nights = [{"checked_at": 1.7e9 + 86_400 * day, "auc/a, b_loss": day} for day in range(3)]
+    for n_nights in (1, 2, 3):
+        tracking.log_checks(settings, {}, nights[:n_nights], None)
+        if mode == "offline":
+            assert upload("run")[0] == 1
+        if n_nights == 1:
+            server.deleted_runs.add(server.histories.popitem()[0])
+    (record,) = records.read_records(Storage("run"))
+    assert list(server.histories) == [record.id] and record.id not in server.deleted_runs
+    steps = {(x["_timestamp"], x["auc/a_b_loss"]) for x in server.histories[record.id].values()}
+    assert steps == {tuple(night.values()) for night in nights}

@@ -182,7 +182,7 @@ def test_every_curve_is_logged_with_its_interval(run, aggregation):
             for i, x in enumerate(chart.x_G):
                 values = [float(v[i]) for v in (band.mean_G, band.low_G, band.high_G)]
                 expected.append([x, title, *values])
-                name = f"curve/{chart.name}/{title}/{chart.quantity}"
+                name = metadata.sanitize_name("key", f"curve/{chart.name}/{title}/{chart.quantity}")
                 logged_values = [history[i][f"{name}{side}"] for side in ("", "_low", "_high")]
                 assert logged_values == pytest.approx(values)
         assert table["data"] == expected
@@ -227,14 +227,14 @@ def test_metrics_declare_their_direction_and_create_no_extra_panels(run, aggrega
     summary = aggregation["state"]["summary"]
     assert len(study.numbers) == 2 * 2 * 2 * 3
     for name, value in study.numbers.items():
-        logged = summary[name]
+        logged = summary[metadata.sanitize_name("key", name)]
         if name in study.directions:
             logged = logged[study.directions[name]]
             assert study.directions[name] == ("max" if name.startswith("insertion/") else "min")
         assert logged == pytest.approx(value)
     assert not any(name.startswith("curve/") or name == "fraction" for name in summary)
     hidden = [metric for metric in aggregation["metric"] if metric["options"].get("hidden")]
-    names = {metric["name"].replace("\\.", ".") for metric in hidden}
+    names = {metric["name"] for metric in hidden}
     keys = {key for item in list_history_items(aggregation) for key in item if key[0] != "_"}
     panels = {key.partition("._")[0].partition(".")[0] for key in keys if key not in names}
     assert panels == {
@@ -295,6 +295,7 @@ class RecordingTracker:
 
     def __init__(self, settings, job, id, config):
         self.job, self.id, self.config, self.calls = job, id, config, []
+        self.run_id = id
         RecordingTracker.opened.append(self)
 
     def __getattr__(self, name):
@@ -345,15 +346,17 @@ def test_a_recreated_run_directory_uses_no_id_again(tmp_path, monkeypatch, mode)
     assert len({opened.id for opened in RecordingTracker.opened}) == 6
 
 
-def test_a_recorded_run_is_resumed_or_else_replaced_under_a_new_id(tmp_path, monkeypatch):
-    init = MagicMock(side_effect=[wandb.errors.CommError("deleted"), MagicMock(dir=tmp_path / "x")])
+def test_an_outage_keeps_the_recorded_run_and_logs_offline_under_a_new_id(tmp_path, monkeypatch):
+    outage = wandb.errors.CommError("no network")
+    init = MagicMock(side_effect=[outage, outage, MagicMock(dir=tmp_path / "x")])
     monkeypatch.setattr(wandb, "init", init)
     settings = {"out": str(tmp_path), "tracking": OFFLINE | {"mode": "online"}}
     id = metadata.compute_evaluation_id(settings)  # Earlier releases added no random part.
     records.write_record(Storage(str(tmp_path)), records.RunRecord(id=id, base=id, mode="online"))
     track_evaluation(tmp_path, settings)
-    online, offline = (call.kwargs for call in init.call_args_list)
+    online, _, offline = (call.kwargs for call in init.call_args_list)
     assert online["id"] == id != offline["id"] and offline["mode"] == "offline"
+    assert [record.id for record in records.read_records(Storage(str(tmp_path)))] == [id]
 
 
 def test_idle_evaluation_opens_no_run_and_a_failing_one_closes_as_failed(tmp_path, monkeypatch):
@@ -452,7 +455,7 @@ def test_sanitized_names_are_valid_and_never_collide(tmp_path):
         ("project", r"[^/\\#?%:]{1,128}"),
         ("label", r"[ -~]{1,128}"),
         ("tag", r"[ -~]{1,64}"),
-        ("key", r"[^*]+"),
+        ("key", r"[a-zA-Z0-9_/]+"),
     ):
         names = [
             "vögel",
@@ -477,7 +480,7 @@ def test_sanitized_names_are_valid_and_never_collide(tmp_path):
     settings = {"out": str(tmp_path / ("猫:" * 40)), "tracking": OFFLINE | invalid_names}
     tracking.log_sweep_cell(settings, {"model": "a"}, {"auc*": 0.5})
     (run,) = tmp_path.glob("*/wandb/offline-run-*")
-    assert read_wandb_run(run)["state"]["summary"]["auc*"] == 0.5
+    assert read_wandb_run(run)["state"]["summary"][metadata.sanitize_name("key", "auc*")] == 0.5
 
 
 OFFLINE_RUN = """
