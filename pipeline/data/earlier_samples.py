@@ -14,6 +14,7 @@ import numpy as np
 
 from ..core.storage import Storage, parts
 from ..core.storage.outdated import SCOPE_FOLDER
+from ..core.storage.requests import SAMPLES_FILE
 from ..core.storage.selections import Selection
 from ..core.system.command_caches import cache_for_command
 from ..errors import UsageError
@@ -25,7 +26,6 @@ from ..migrations.samples import (
 )
 from .moving import get_command_places
 
-SAMPLES_FILE = f"{SCOPE_FOLDER}/earlier-samples.json"
 ROW_FOLDERS = ("results", "evidence", "masks")
 
 
@@ -35,6 +35,11 @@ def find_earlier_images(
     """Return the candidates that a sample has to keep for the run directories of this command."""
     requests = [x for out in get_command_places().directories for x in _load_for_command(out)]
     return find_kept_images(asdict(Selection.read(dataset)), requests, names, label_n)
+
+
+def has_earlier_sample(run: Storage, selection: Selection) -> bool:
+    """Check whether an earlier release has drawn a selection for a directory."""
+    return any(request.selection == asdict(selection) for request in _load_for_command(run.out))
 
 
 def save_earlier_samples(run: Storage, sources: Sequence[Storage] = ()) -> None:

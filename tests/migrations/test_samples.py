@@ -6,9 +6,9 @@ from dataclasses import asdict
 
 import pytest
 
+from pixel_quorum.core.storage.requests import SAMPLES_FILE
 from pixel_quorum.core.storage.selections import Selection
 from pixel_quorum.core.system.command_caches import clear_command_caches
-from pixel_quorum.data.earlier_samples import SAMPLES_FILE
 from pixel_quorum.data.moving import use_command_places
 from pixel_quorum.data.shards import Shards
 from tests.support.files import write_tar

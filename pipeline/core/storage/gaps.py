@@ -3,13 +3,13 @@
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
-from itertools import islice
-from math import lcm
+from itertools import combinations, islice
+from math import gcd, lcm
 
 from ..system.counts import join_words
 from .balance import subtract_stored_rows
 from .directory import RunDir
-from .requests import WHOLE, RequestedResult, list_requested, load_requests
+from .requests import SAMPLES_FILE, WHOLE, RequestedResult, list_requested, load_requests
 from .scope import RowScope, RunView, load_last_scope
 
 PREFIX = "The results are incomplete, because"
@@ -65,7 +65,8 @@ def describe_gaps(run: RunDir, requests: Sequence[RequestedResult]) -> list[str]
     """Return a sentence for each unfinished run, and for missing or shifted slices of a join."""
     requests = [request for request in requests if request.state != "superseded"]
     affected: dict[tuple[str, str], set[str]] = defaultdict(set)
-    for cause, advice, fingerprints in (*find_unfinished(run, requests), *_check_slices(requests)):
+    gaps = (*find_unfinished(run, requests), *_check_slices(run, requests))
+    for cause, advice, fingerprints in gaps:
         affected[cause, advice].update(fingerprints)
     methods = {request.fingerprint: request.method for request in requests}
     sentences = []
@@ -103,7 +104,7 @@ def find_unfinished(run: RunDir, requests: Sequence[RequestedResult]) -> Iterato
             yield f"{name} has not finished", advice, {request.fingerprint for request in unknown}
 
 
-def _check_slices(requests: Sequence[RequestedResult]) -> Iterator[Gap]:
+def _check_slices(run: RunDir, requests: Sequence[RequestedResult]) -> Iterator[Gap]:
     """Yield the gaps between the slices of each joined result."""
     by_subject: dict[object, list[RequestedResult]] = defaultdict(list)
     for request in requests:
@@ -120,21 +121,55 @@ def _check_slices(requests: Sequence[RequestedResult]) -> Iterator[Gap]:
         if (key := tuple(id(request.images) for request in own)) not in are_shifted:
             are_shifted[key] = _are_shifted(own)
         if are_shifted[key]:
-            cause = "images were added or removed between the runs of two slices"
-            yield cause, " Repeat their commands, and join them again.", fingerprints
+            earlier = run.read_optional_json(SAMPLES_FILE, dict).get("requests", ())
+            is_earlier = any(selection == vars(own[0].selection) for selection, *_ in earlier)
+            cause, advice = explain_overlap(is_earlier=is_earlier)
+            yield cause, f"{advice} Then repeat the join.", fingerprints
+
+
+def explain_overlap(*, is_earlier: bool) -> tuple[str, str]:
+    """Return why two slices share images, and the advice. `is_earlier` means an old sample."""
+    if is_earlier:
+        return (
+            "the sample of one slice was drawn by version 0.6 or earlier, which chose other images",
+            " Compute that slice again in a new directory.",
+        )
+    return (
+        "images were added or removed between the runs of two slices",
+        " Repeat the commands of both slices.",
+    )
+
+
+def count_shared_images(first: RequestedResult, second: RequestedResult) -> int:
+    """Count the images that two slices share although they should not, as 0/2 and 1/4."""
+    (first_number, first_n), (second_number, second_n) = map(
+        _parse_slice, (first.part, second.part)
+    )
+    if (first_number - second_number) % gcd(first_n, second_n) == 0:
+        return 0
+    first_images, second_images = first.images or {}, second.images or {}
+    return sum(
+        len(set(first_images[shard].to_pylist()) & set(second_images[shard].to_pylist()))
+        for shard in first_images.keys() & second_images.keys()
+    )
 
 
 def _are_shifted(requests: Sequence[RequestedResult]) -> bool:
-    """Check whether slices overlap, which means that the dataset changed between their runs.
+    """Check whether slices overlap, which means that they were taken from different selections.
 
     That does no harm if all slices of a later division are there, and share none.
     """
-    latest = {request.part: request.images for request in requests if request.images}
+    latest = {request.part: request for request in requests if request.images}
     divisions: dict[int, list[set[tuple[str, str]]]] = defaultdict(list)
-    for part, images in latest.items() if len(latest) > 1 else ():
+    for part, request in latest.items() if len(latest) > 1 else ():
+        images = request.images or {}
         names = {(shard, key) for shard, keys in images.items() for key in keys.to_pylist()}
         divisions[_parse_slice(part)[1]].append(names)
-    is_shifted = False
+    is_shifted = len(divisions) > 1 and any(
+        count_shared_images(first, second)
+        for first, second in combinations(latest.values(), 2)
+        if _parse_slice(first.part)[1] != _parse_slice(second.part)[1]
+    )
     for n_slices, own in divisions.items():
         overlaps = len(set().union(*own)) < sum(map(len, own))
         is_shifted = overlaps or (is_shifted and len(own) < n_slices)

@@ -20,6 +20,8 @@ from .scope import RowScope, load_last_scope, was_joined_last
 from .selections import Selection
 
 WHOLE = "0/1"
+SAMPLES_FILE = f"{SCOPE_FOLDER}/earlier-samples.json"
+"""The requests whose random samples an earlier release has drawn."""
 KeysByShard = Mapping[str, pa.Array]
 State = Literal["open", "finished", "decided", "superseded"]
 

@@ -15,6 +15,7 @@ from ...data import build_dataset
 from ...data.earlier_samples import save_earlier_samples
 from ...data.rings import stamp_split
 from ...data.shards import Shards
+from ...data.slice_overlaps import warn_of_overlapping_slices
 from ...data.stored_images import record_images
 from ...studies.base import registry
 from .driver_model import DriverModel
@@ -490,6 +491,8 @@ class RunSession(ExitStack):
         if run.early_stopping and len(request.scope.entries) > 1:
             _log(f"Early stopping decides by the metric {run.early_stopping.metric}.")
         record_removed_shards(run.directory, data, run.options.dataset)
+        if not study.chooses_slices and len(study.requests_by_out[run.directory.out]) == 1:
+            warn_of_overlapping_slices(run.directory, request.requested[0])
         return run
 
     def _start_workers(self, run: Run, worklist: Worklist) -> WorkerPool:

@@ -1,13 +1,17 @@
 """Results are marked as incomplete exactly until their rows arrive."""
 
+import json
+import re
 import shutil
 from pathlib import Path
 
 import pyarrow.parquet as pq
 import pytest
 
-from pixel_quorum.core.storage import RunDir, open_rows
+from pixel_quorum.core.storage import RunDir, Storage, open_rows
 from pixel_quorum.core.storage.gaps import lacks_rows, list_gaps
+from pixel_quorum.core.storage.requests import SAMPLES_FILE
+from pixel_quorum.core.storage.selections import Selection
 from pixel_quorum.curves.joining import join_runs
 from pixel_quorum.curves.rows import CURVES
 from tests.curves.joining.runs import BOTH, OURS, read_rows, run, run_slices, save_image
@@ -112,3 +116,28 @@ def test_a_slice_that_is_repeated_under_the_right_name_completes_the_join():
         assert not join_runs(target, ["part-*"]).gaps
         assert read_rows(target) == read_rows("whole")
     assert len(read_rows("part-1")) == n_source_rows
+
+
+def test_the_slice_of_an_earlier_release_is_named_as_the_cause_of_an_overlap(caplog):
+    sample = ("dataset.limit=6", "dataset.name=photos")
+    run("new", *sample, "dataset.slice=1/2")
+    shard = pq.read_table("new/results")["shard"][0].as_py()
+    images = [[shard, path.stem] for path in sorted(Path("photos").iterdir())[::2]]
+    earlier = [vars(Selection(name="photos", limit=6, seed=0)), "0/2", images]
+    Path("old/scope").mkdir(parents=True)
+    Storage("old").write(f"old/{SAMPLES_FILE}", json.dumps({"requests": [earlier]}).encode())
+    run("old", *sample, "dataset.slice=0/2")
+    assert re.search(r"0/2 shares \d images? with the slice 1/2 in .*new, .* 0\.6", caplog.text)
+    assert "drawn by version 0.6" in join_runs("all", ["old", "new"]).gaps[0]
+    shutil.rmtree("old")
+    caplog.clear()
+    run("again", *sample, "dataset.slice=0/2")
+    assert "shares" not in caplog.text and not join_runs("all", ["again"]).gaps
+
+
+def test_slices_of_two_divisions_are_compared(caplog):
+    run("half", "dataset.slice=0/2")
+    save_image("photos/00.png", 10)
+    run("quarter", "dataset.slice=1/4")
+    assert re.search(r"1/4 shares .* because images were added or removed", caplog.text)
+    assert "images were added or removed" in " ".join(join_runs("all", ["half", "quarter"]).gaps)
