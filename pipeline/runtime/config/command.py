@@ -36,7 +36,7 @@ from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.files import DISK_ERRNOS
 from ...core.system.logged_warnings import is_warning, print_warnings
 from ...core.system.pipe_permission import allow_pipes
-from ...core.system.store_listings import release_file_systems
+from ...core.system.store_listings import close_azure_clients, release_file_systems
 from ...core.system.terminal import guard_output
 from ...data.moving import use_command_places
 from ...errors import MultilineUsageError, RunError, UsageError
@@ -133,6 +133,8 @@ class Command:
             status = self.run(sys.argv[1:], owns_process=True)
         except (Exception, KeyboardInterrupt) as error:
             _exit_with_message(error)
+        finally:
+            close_azure_clients()
         if status:
             sys.exit(status)
 
@@ -227,6 +229,7 @@ class Command:
             return
         if owns_process:
             _configure_logging(config, overrides)
+            _prepare_ray_import(config, overrides)
         if is_sweep:
             compose = partial(self._compose_settings, is_sweep=True, config_name=config_name)
             sweep = parse_sweep(overrides, compose)
@@ -312,6 +315,18 @@ def _configure_logging(config: DictConfig, overrides: Sequence[str]) -> None:
     logging.getLogger("pixel_quorum").setLevel(logging.INFO)
     for handler in logging.getLogger().handlers:
         handler.addFilter(partial(_should_log, set()))
+
+
+def _prepare_ray_import(config: DictConfig, overrides: Sequence[str]) -> None:
+    """Keep an embedded Ray on loopback, even if a plugin or a function imports Ray first."""
+    # The config of a sweep does not have its overrides yet.
+    names = {word.lstrip("+").partition("=")[0] for word in overrides}
+    if not names.isdisjoint(["cluster", "cluster.address"]):
+        return
+    if OmegaConf.select(config, "cluster.address", default="") is None:
+        from ..run.workers.embedded_ray import set_default_ray_variables
+
+        set_default_ray_variables()
 
 
 def _should_log(seen: set[str], record: logging.LogRecord) -> bool:

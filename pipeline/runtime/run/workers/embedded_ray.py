@@ -54,13 +54,19 @@ EXIT_TIMEOUT_S = 5.0
 POLL_INTERVAL_S = 0.01
 
 
+def set_default_ray_variables() -> None:
+    """Set the variables of an embedded Ray. It reads some of them when it is first imported."""
+    os.environ.update(RAY_DEFAULT_ENVIRONMENT | os.environ)
+
+
 def prepare_embedded_ray() -> dict[str, Any]:
     """Set the environment variables that an embedded Ray and its workers inherit.
 
     The result holds the arguments of `ray.init` that are specific to an embedded Ray.
     """
     refuse_windows("A run")
-    os.environ.update(RAY_DEFAULT_ENVIRONMENT | os.environ | WORKER_ENVIRONMENT)
+    set_default_ray_variables()
+    os.environ.update(WORKER_ENVIRONMENT)
     create_ray_token()
     options: dict[str, Any] = {
         "include_dashboard": False,
