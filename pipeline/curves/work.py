@@ -41,6 +41,7 @@ from ..data.content import (
     METRIC_BOXES_INPUT,
     PLAYERS_INPUT,
     add_inputs,
+    hash_image_file,
 )
 from ..inference.answers import attach_question, request_question
 from ..inference.engine import Engine, Task
@@ -575,7 +576,8 @@ def must_store_regions(players: Players) -> bool:
 
 def get_sample_columns(sample: Sample) -> Row:
     """Return the columns that are known as soon as a sample has been read."""
-    return {"label": sample.label, "content": sample.content}
+    image_hash = hash_image_file(sample.encoded)
+    return {"label": sample.label, "content": sample.content, "image_hash": image_hash}
 
 
 def _get_members(component: object) -> tuple[str, ...]:
