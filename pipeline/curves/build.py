@@ -2,7 +2,8 @@
 
 There are two levels of fingerprints. The order fingerprint covers everything that determines an
 order: the model, the data, the players, the masking and the method. The row fingerprint adds the
-metric and the evaluation masking. A run with a new metric can therefore reuse stored orders.
+metric and the evaluation masking. A run with a new metric can therefore reuse stored orders. The
+fingerprint of a heatmap also leaves out the players and the masking.
 """
 
 from collections.abc import Mapping
@@ -102,6 +103,7 @@ def build(settings: Settings, device: str = "cpu", model: Model | None = None) -
         names=names,
         fingerprints={},
         order_fingerprints=order_fingerprints,
+        heatmap_fingerprints={} if source else _identify_heatmaps(identity, methods, model),
         target=identity["target"],
         classes=classes,
         answer=answer,
@@ -239,6 +241,14 @@ def compute_order_fingerprints(
         name: compute_fingerprint(shared | {"method": describe(method)})
         for name, method in methods.items()
     }
+
+
+def _identify_heatmaps(
+    identity: Settings, methods: Mapping[str, Method], model: Model
+) -> Mapping[str, str]:
+    """Hash the model and each method. A heatmap's file adds the image and the explained class."""
+    shared = identity if "answer" in identity else {**identity, "target": None}
+    return compute_order_fingerprints(shared, {}, methods, model)
 
 
 def _check_evaluation(evaluation: Evaluation, metrics: Mapping[str, Metric]) -> None:

@@ -36,6 +36,7 @@ from ..inference.players import Players, decode_heatmap, encode_heatmap
 from ..inference.players.protocol import PlayersTraits
 from ..models import Model
 from ..studies.base.work import Row
+from .kept_heatmaps import HeatmapStore
 from .other_images import ImageExplainer
 from .rows import NEEDED_COLUMNS, ORDER_COLUMNS, get_method_order
 
@@ -69,10 +70,12 @@ class MethodResults:
     """What is known about one method on one image, so that a further metric repeats none of it.
 
     Attributes:
+        store: The heatmaps that the run keeps for this method, if it keeps any.
         orders: The method's result or its error, once it has run.
         interactions: The `INTERACTION_COLUMNS` of each order that has them.
     """
 
+    store: HeatmapStore | None = None
     orders: dict[Objective, OrderResult] | Exception | None = None
     singles: SinglePlayerValues | None = None
     interactions: dict[Objective, Row] = field(default_factory=dict)
@@ -140,7 +143,7 @@ class Explainer:
                 try:
                     game = games.get(self.masking) or (yield from session.open_game(self.masking))
                     shared.orders = yield from self._run_method(
-                        session, game, method, shared.singles
+                        session, game, method, shared.singles, shared.store
                     )
                 except Exception as error:
                     shared.orders = error
@@ -192,7 +195,12 @@ class Explainer:
         )
 
     def _run_method(
-        self, session: ImageSession, game: Game, method: Method, singles: SinglePlayerValues
+        self,
+        session: ImageSession,
+        game: Game,
+        method: Method,
+        singles: SinglePlayerValues,
+        store: HeatmapStore | None,
     ) -> EngineCoroutine[dict[Objective, OrderResult]]:
         """Run a method, and return its order for each of its objectives with the cost."""
         prior_forwards = self.prior.most_forwards(1) if self.prior else 0
@@ -201,6 +209,8 @@ class Explainer:
             heat_HW, cost = session.prior_heatmap
             ranked = self.prior.rank_by_heatmap(heat_HW, session.regions_HW, prior_forwards)
             explanation = use_for_all_objectives(ranked, method.objectives)
+        elif store is not None and MethodTraits(method).can_keep_heatmap:
+            explanation, cost = yield from store.explain(session, game, method)
         else:
             observe = singles.observe if MethodTraits(method).has_interactions else None
             explanation, cost = yield from session.play(method.explain(game), self.masking, observe)

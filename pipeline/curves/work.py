@@ -11,14 +11,13 @@ The steps that need the model are coroutines. They never call the model themselv
 requests to the engine, which batches the requests of many images and sends the outputs back.
 """
 
-from collections import defaultdict
 from collections.abc import Container, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, is_dataclass, replace
+from dataclasses import dataclass, field, is_dataclass, replace
 from functools import cached_property
 from itertools import groupby
 from operator import itemgetter
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple, Self
 
 import torch
 from torch import Tensor
@@ -33,7 +32,7 @@ from ..attribution.metrics.protocol import MetricTraits
 from ..core.components.options import Settings
 from ..core.components.plugin_errors import is_plugin
 from ..core.components.user_code import UserFunction
-from ..core.storage import RowKind
+from ..core.storage import RowKind, RunDir
 from ..data import Sample, SampleRef
 from ..data.annotations.box_settings import BOX_READER_VERSION
 from ..data.content import (
@@ -70,6 +69,7 @@ from .explainer import (
 )
 from .forward_counts import count_forwards
 from .heatmap_inputs import HeatmapInputs
+from .kept_heatmaps import HeatmapStore, open_heatmap_stores
 from .metric_inputs import describe_metric_inputs
 from .rows import CURVES
 from .scoring import ScoredMethod, Scoring
@@ -103,6 +103,9 @@ class CurvesWork(Work):
     Attributes:
         masking: Hides players while a method searches for its order.
         results: The method and the scoring of each result, by the keys of `fingerprints`.
+        heatmap_fingerprints: The identity of each method's heatmaps, whatever the players, the
+            masking and the metric are.
+        heatmap_stores: The kept heatmaps of each method. Trials of the user's code have none.
     """
 
     kind: ClassVar[RowKind] = CURVES
@@ -111,6 +114,8 @@ class CurvesWork(Work):
     masking: Masking
     methods: Mapping[str, Method]
     results: Mapping[str, ScoredMethod]
+    heatmap_fingerprints: Mapping[str, str] = field(default_factory=dict)
+    heatmap_stores: Mapping[str, HeatmapStore] = field(default_factory=dict)
 
     # The steps for one image, in the order in which they run.
 
@@ -236,7 +241,7 @@ class CurvesWork(Work):
             return self._fail_rows(image, requested, error, **image_columns)
 
         games: dict[Masking, Game] = {}
-        explanations = defaultdict[str, MethodResults](MethodResults)
+        explanations = {name: MethodResults(self.heatmap_stores.get(name)) for name in self.methods}
         rows: list[Row] = []
         for scoring, row_ids in self._group_by_scoring(requested):
             try:
@@ -428,6 +433,7 @@ class CurvesWork(Work):
                     result,
                     name=scoring.name_rows(name),
                     method=name,
+                    heatmap_fingerprint=self.heatmap_fingerprints.get(name, ""),
                     metric=scoring.metric_list.name,
                     masking=scoring.columns.get("curve_masking", ""),
                     reading_stamp=self._stamp_reading(*stamps, has_draws=bool(scoring.draws)),
@@ -439,6 +445,18 @@ class CurvesWork(Work):
                 )
             )
         return results
+
+    def with_kept_heatmaps(self, run: RunDir) -> Self:
+        """Return a work that reuses the expensive heatmaps in a directory, and adds new ones."""
+        results, has_answer = self.list_results(), self.answer is not None
+        stores = open_heatmap_stores(run, results, self.target, has_answer=has_answer)
+        return replace(self, heatmap_stores=stores)
+
+    def list_results_with_heatmap(self, image_key: str) -> list[str]:
+        """Return the keys of the results whose method has kept a heatmap of an image."""
+        stores = self.heatmap_stores.items()
+        names = [name for name, store in stores if store.has_image(image_key)]
+        return [key for key, result in self.results.items() if result.method in names]
 
     def _describe_reading(self) -> list[object]:
         """Return the class names, and the stamps of any files of the players and the methods."""

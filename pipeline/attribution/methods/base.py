@@ -160,6 +160,8 @@ class MethodTraits(Traits):
     description = Trait("")
     is_placeholder = Trait(False)
     has_one_heatmap = Trait(False)
+    can_keep_heatmap = Trait(False)
+    heatmap_uses_players = Trait(False)
     has_pooled_heatmap = Trait[bool | None](None)
     has_whole_heatmap = Trait(False)
     has_interactions = Trait(False)

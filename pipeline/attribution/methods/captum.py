@@ -25,10 +25,10 @@ from ...inference.masking.zero import Zero
 from ...models import Model
 from ...models.map_layouts import ImageTokenLayout, MapLayout, expose_feature_maps
 from ...models.merged_layers import ORIGINAL_LAYERS, trace_output_use
-from .base import MethodCoroutine, ScoringMethod, use_for_all_objectives
+from .base import ScoringMethod
 from .captum_layers import NON_LINEAR, RELU, WithActivationLayers
 from .feature_layer import describe_feature_map, upsample_maps
-from .heatmaps import rank_players_by_heatmap
+from .heatmaps import CostedHeatmap, CostedHeatmapCoroutine, HeatmapRanker
 
 N_DEFAULT_BASELINES = 2
 """The classes that need a distribution of baselines refuse a single one."""
@@ -40,7 +40,7 @@ ACTIVATION_CLASSES = ("Guided", "Deconvolution", "DeepLift")
 
 
 @dataclass(frozen=True, kw_only=True)
-class Captum(ScoringMethod):
+class Captum(HeatmapRanker, ScoringMethod):
     """Ranks the players by the mean of an attribution from Captum, summed over the channels.
 
     The class explains the target's logit, one image at a time, with Captum's own defaults. If it
@@ -64,7 +64,6 @@ class Captum(ScoringMethod):
     seed: int = 0
 
     has_pooled_heatmap = True
-    uses_run_masking = False
 
     def __post_init__(self):
         """Raise UsageError if Captum is not installed, without importing it."""
@@ -80,6 +79,11 @@ class Captum(ScoringMethod):
         """The masking `zero` if the class compares the image with that baseline."""
         has_baseline = "baselines" in read_parameters(self._class.attribute)
         return (Zero(),) if has_baseline and not np.any(self.arguments.get("baselines")) else ()
+
+    @property
+    def heatmap_uses_players(self) -> bool:
+        """Whether the players are the features of the class."""
+        return "feature_mask" in read_parameters(self._class.attribute)
 
     @property
     def looks_inside(self) -> bool:
@@ -163,14 +167,13 @@ class Captum(ScoringMethod):
             return True
         return trace_output_use(model.module, path, model.preprocessing["input_size"]).is_mergeable
 
-    def explain(self, game: Game) -> MethodCoroutine:
-        """Compute the attribution, and derive one order that serves both objectives."""
+    def request_heatmaps(self, game: Game) -> CostedHeatmapCoroutine:
+        """Compute the attribution, which serves both objectives."""
         assert game.view is not None and game.regions_HW is not None
         seed = int(game.rng(self.seed).integers(2**32))
         row = _CaptumRow(game.view.image_CHW, game.regions_HW, game.target, seed)
         ((heat_HW, n_forwards),) = yield Request(_CaptumProgram(self), ObjectRows([row]))
-        attribution = rank_players_by_heatmap(heat_HW, game.regions_HW, n_forwards)
-        return use_for_all_objectives(attribution, self.objectives)
+        return [CostedHeatmap(heat_HW, n_forwards)]
 
     def attribute(
         self,

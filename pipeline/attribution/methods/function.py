@@ -18,10 +18,16 @@ from ...errors import UsageError
 from ...inference.engine import ObjectRows, Request
 from ...inference.game import Game
 from ...models import Model
-from .base import MethodCoroutine, use_for_all_objectives
+from .base import Attribution
 from .heatmap_alignment import resize_heatmap
 from .heatmap_files import InputLayout, decode_heatmap_file
-from .heatmaps import HeatMap, HeatmapCoroutine, check_is_finite
+from .heatmaps import (
+    CostedHeatmap,
+    CostedHeatmapCoroutine,
+    HeatMap,
+    HeatmapCoroutine,
+    check_is_finite,
+)
 from .map_sides import check_map_sides
 from .target_use import TargetUse
 from .user_calls import (
@@ -93,19 +99,23 @@ class FunctionMethod(UserFunction, HeatMap):
         """Set the rows apart from those of releases that gave the function other outputs."""
         return describe_single_logit(model) | describe_function_outputs(model)
 
-    def explain(self, game: Game) -> MethodCoroutine:
-        """Compute the heatmap, and derive one order that serves both objectives."""
+    def request_heatmaps(self, game: Game) -> CostedHeatmapCoroutine:
+        """Call the function, and count the forward passes that it makes."""
         assert game.view is not None and game.regions_HW is not None
-        heat_hw, n_forwards = game.regions_HW.float(), 0
-        if not game.view.blank:  # A function gets a trial with a real image instead.
-            seed = int(game.rng(self.seed).integers(2**32))
-            row = partial(self._compute_heatmap, game.view.image_CHW, game.target, seed)
-            ((heat_hw, n_forwards),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
+        if game.view.blank:  # A function gets a trial with a real image instead.
+            return [CostedHeatmap(game.regions_HW.float(), 0)]
+        seed = int(game.rng(self.seed).integers(2**32))
+        row = partial(self._compute_heatmap, game.view.image_CHW, game.target, seed)
+        ((heat_hw, n_forwards),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
         self._check_result(heat_hw.float())
-        attribution = self.rank_by_heatmap(heat_hw.float(), game.regions_HW, n_forwards)
-        if heat_hw.dtype == torch.float64 and heat_hw.shape == game.regions_HW.shape:
-            attribution = replace(attribution, exact_heat_HW=heat_hw)
-        return use_for_all_objectives(attribution, self.objectives)
+        return [CostedHeatmap(heat_hw, n_forwards)]
+
+    def rank_by_heatmap(self, heat_HW: Tensor, regions_HW: Tensor, evaluations: int) -> Attribution:
+        """Rank the players, and pass on a heatmap in float64 for the metrics that need it."""
+        attribution = super().rank_by_heatmap(heat_HW.float(), regions_HW, evaluations)
+        if heat_HW.dtype == torch.float64 and heat_HW.shape == regions_HW.shape:
+            return replace(attribution, exact_heat_HW=heat_HW)
+        return attribution
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Compute the heatmap of an image without a key, whose pixels then give the seed."""

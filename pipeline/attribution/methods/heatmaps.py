@@ -1,6 +1,6 @@
 """The base class of methods that compute a heatmap, and the program that batches their images."""
 
-from collections.abc import Generator, Mapping
+from collections.abc import Generator, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
@@ -9,11 +9,12 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor
 
+from ...core.components.limits import Component
 from ...core.components.plugin_errors import is_plugin
 from ...core.system.torch_state import preserve_torch_settings
 from ...inference.engine import ForwardCounter, ObjectRows, Request
 from ...inference.engine.device import to_device, to_host
-from ...inference.game import Game
+from ...inference.game import OBJECTIVES, Game, Objective, Query
 from ...inference.masking import WholeImageProgram
 from ...inference.players import downsample_heatmap
 from ...models import Model
@@ -22,6 +23,7 @@ from ...models.cpu_passes.conv_fusion import has_mergeable_layers
 from ...models.merged_layers import ORIGINAL_LAYERS
 from .base import (
     Attribution,
+    Explanation,
     MethodCoroutine,
     ScoringMethod,
     rank_players,
@@ -36,40 +38,50 @@ EMPTY_HEATMAP = {"empty_heatmap": True}
 """The `details` of an attribution whose heatmap has the same value everywhere."""
 
 
-class HeatMap(ScoringMethod):
-    """The base class of methods that give each pixel a value and rank players by their mean value.
+class CostedHeatmap(NamedTuple):
+    """A method's own heatmap, with its forward passes and the objectives that it serves."""
 
-    Most subclasses implement only `heatmaps`, which is a function of a batch of images. A subclass
-    that needs many forward passes per image overrides `heat` instead.
+    heat_hw: Tensor
+    evaluations: int
+    objectives: Sequence[Objective] = OBJECTIVES
 
-    Attributes:
-        has_one_heatmap: Whether `rank_by_heatmap`, applied to the result of `heat`, gives the order
-            for every objective. A heatmap that has defined the players is then not computed again.
+
+CostedHeatmapCoroutine = Generator[Query, Any, list[CostedHeatmap]]
+"""A coroutine that returns the heatmaps of one image, which is usually a single heatmap."""
+
+
+class HeatmapRanker(Component):
+    """The base class of methods that first compute heatmaps, and then rank the players by them.
+
+    The first step does not use the run's masking, nor its players unless `heatmap_uses_players`
+    says so. A run can therefore keep an expensive heatmap, and repeat only the second step.
     """
 
-    has_one_heatmap = True
-    has_pooled_heatmap = True
     uses_run_masking = False
 
-    def of_model(self, /, model: Model) -> Mapping[str, Any]:
-        """Describe how the results depend on the model, for the fingerprint.
-
-        Args:
-            model: The model to explain.
-
-        Returns:
-            An entry for a plugin to which earlier releases gave merged layers, or else nothing.
-        """
-        is_affected = is_plugin(self) and has_mergeable_layers(model.unmerged_module)
-        return ORIGINAL_LAYERS if is_affected else {}
+    @property
+    def can_keep_heatmap(self) -> bool:
+        """False if a subclass uses the masking, or has its own `explain`, which may do so."""
+        return type(self).explain is HeatmapRanker.explain and not self.uses_run_masking
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Compute the heatmap and derive one order that serves all objectives."""
-        assert game.view is not None and game.regions_HW is not None
-        heat_HW = yield from self.heat(game.view.image_CHW, game.target)
-        n_forwards = self.most_forwards(game.n_players)
-        attribution = self.rank_by_heatmap(heat_HW, game.regions_HW, n_forwards)
-        return use_for_all_objectives(attribution, self.objectives)
+        """Compute the heatmaps, and derive the order of each objective."""
+        assert game.regions_HW is not None
+        return self.rank_by_heatmaps((yield from self.request_heatmaps(game)), game.regions_HW)
+
+    def request_heatmaps(self, game: Game) -> CostedHeatmapCoroutine:
+        """Compute the heatmaps of a game's image and target."""
+        raise NotImplementedError
+
+    def rank_by_heatmaps(
+        self, heatmaps: Sequence[CostedHeatmap], regions_HW: Tensor
+    ) -> Explanation:
+        """Rank the players by the result of `request_heatmaps`."""
+        explanation: Explanation = {}
+        for heat_hw, evaluations, objectives in heatmaps:
+            attribution = self.rank_by_heatmap(heat_hw, regions_HW, evaluations)
+            explanation |= use_for_all_objectives(attribution, objectives)
+        return explanation
 
     def rank_by_heatmap(self, heat_HW: Tensor, regions_HW: Tensor, evaluations: int) -> Attribution:
         """Rank the players by this method's heatmap.
@@ -86,6 +98,39 @@ class HeatMap(ScoringMethod):
             ValueError: If the heatmap is not finite.
         """
         return rank_players_by_heatmap(heat_HW, regions_HW, evaluations)
+
+
+class HeatMap(HeatmapRanker, ScoringMethod):
+    """The base class of methods that give each pixel a value and rank players by their mean value.
+
+    Most subclasses implement only `heatmaps`, which is a function of a batch of images. A subclass
+    that needs many forward passes per image overrides `heat` instead.
+
+    Attributes:
+        has_one_heatmap: Whether `rank_by_heatmap`, applied to the result of `heat`, gives the order
+            for every objective. A heatmap that has defined the players is then not computed again.
+    """
+
+    has_one_heatmap = True
+    has_pooled_heatmap = True
+
+    def of_model(self, /, model: Model) -> Mapping[str, Any]:
+        """Describe how the results depend on the model, for the fingerprint.
+
+        Args:
+            model: The model to explain.
+
+        Returns:
+            An entry for a plugin to which earlier releases gave merged layers, or else nothing.
+        """
+        is_affected = is_plugin(self) and has_mergeable_layers(model.unmerged_module)
+        return ORIGINAL_LAYERS if is_affected else {}
+
+    def request_heatmaps(self, game: Game) -> CostedHeatmapCoroutine:
+        """Compute the one heatmap that serves all objectives, with `heat`."""
+        assert game.view is not None
+        heat_HW = yield from self.heat(game.view.image_CHW, game.target)
+        return [CostedHeatmap(heat_HW, self.most_forwards(game.n_players), self.objectives)]
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Compute the heatmap of one image.

@@ -17,8 +17,12 @@ from ...inference.game import Game
 from ...inference.masking import Masking, PixelMasking
 from ...inference.masking.zero import Zero
 from ...models import Model
-from .base import MethodCoroutine, use_for_all_objectives
-from .heatmaps import HeatMap, HeatmapCoroutine, rank_players_by_heatmap
+from .heatmaps import (
+    CostedHeatmap,
+    CostedHeatmapCoroutine,
+    HeatMap,
+    HeatmapCoroutine,
+)
 from .image_copies import (
     ImageCopies,
     TargetOutput,
@@ -60,14 +64,11 @@ class Occlusion(HeatMap, place="occlusion"):
                 "{_target_: pixel_quorum.inference.masking.zero.Zero}."
             )
 
-    def explain(self, game: Game) -> MethodCoroutine:
-        """Rank the players by the heatmap, and report the real number of forward passes."""
-        assert game.view is not None and game.regions_HW is not None
-        image_CHW = game.view.image_CHW
-        heat_HW = yield from self.heat(image_CHW, game.target)
-        n_forwards = self._count_forwards(image_CHW)
-        attribution = rank_players_by_heatmap(heat_HW, game.regions_HW, n_forwards)
-        return use_for_all_objectives(attribution, self.objectives)
+    def request_heatmaps(self, game: Game) -> CostedHeatmapCoroutine:
+        """Compute the heatmap, and report the real number of forward passes."""
+        assert game.view is not None
+        heat_HW = yield from self.heat(game.view.image_CHW, game.target)
+        return [CostedHeatmap(heat_HW, self._count_forwards(game.view.image_CHW))]
 
     @property
     def other_maskings(self) -> tuple[Masking, ...]:

@@ -8,10 +8,11 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from ...core.components.limits import Component, setting
+from ...core.components.limits import setting
 from ...errors import UsageError
 from ...inference.game import Game, Objective, Query, VariantGameQuery
 from ...inference.masking import Masking
+from ...inference.masking.donors import Donors
 from ...inference.players import Players, View, build_blank_view, compute_rank_scores
 from ...inference.players.patch_grid import PatchGrid
 from ...inference.players.protocol import PlayersTraits
@@ -19,20 +20,20 @@ from .base import (
     Attribution,
     Explanation,
     Method,
-    MethodCoroutine,
     MethodTraits,
     get_explained_output,
     list_searched_maskings,
     list_used_maskings,
 )
-from .heatmaps import rank_players_by_heatmap
+from .heatmaps import CostedHeatmap, CostedHeatmapCoroutine, HeatmapRanker, rank_players_by_heatmap
+from .stored_heatmaps import find_stored_heatmaps
 
 NOMINAL_PREPROCESSING = {"input_size": (3, 224, 224), "mean": (0.5,) * 3, "std": (0.5,) * 3}
 """Describes the blank image on which the players are counted before a real image is available."""
 
 
 @dataclass(frozen=True, kw_only=True)
-class OwnPlayers(Component):
+class OwnPlayers(HeatmapRanker):
     """Runs a method with its own players and masking, and turns its scores into a heatmap.
 
     For example, LIME can use superpixels, HSIC a coarse grid, and a subset search the groups of
@@ -54,7 +55,6 @@ class OwnPlayers(Component):
     sharp: bool = setting(False, later=True)
 
     searches = False
-    uses_run_masking = False
 
     def __post_init__(self):
         """Raise UsageError if `smooth` is set with `sharp`, or without a `PatchGrid`."""
@@ -83,6 +83,14 @@ class OwnPlayers(Component):
     def has_one_heatmap(self) -> bool:
         """Whether `heat` serves every objective. A search may find another order for each."""
         return not self.method.searches
+
+    @property
+    def can_keep_heatmap(self) -> bool:
+        """False if the heatmap also depends on other images, or on files beside the image."""
+        reads_files = find_stored_heatmaps(self) or PlayersTraits(self.players).read_external_file
+        reads_sample = reads_files or PlayersTraits(self.players).members
+        has_donors = any(isinstance(masking, Donors) for masking in self.other_maskings)
+        return super().can_keep_heatmap and not (reads_sample or has_donors)
 
     @property
     def has_pooled_heatmap(self) -> bool:
@@ -119,16 +127,18 @@ class OwnPlayers(Component):
         regions_HW = self.players(build_blank_view(NOMINAL_PREPROCESSING), heat_HW)
         return self._prior_forwards + self.method.most_forwards(int(regions_HW.max()) + 1)
 
-    def explain(self, game: Game) -> MethodCoroutine:
-        """Rank the run's players by the method's heatmap for each objective."""
-        assert game.view is not None and game.regions_HW is not None
+    def request_heatmaps(self, game: Game) -> CostedHeatmapCoroutine:
+        """Compute the method's heatmap for each objective."""
+        assert game.view is not None
         attributions, regions_HW = yield from self._run_method(game.view.image_CHW, game.target)
-        explanation: Explanation = {}
-        for objective, attribution in attributions.items():
-            heat_HW = self._build_heatmap(attribution, regions_HW)
-            n_forwards = attribution.evaluations + self._prior_forwards
-            explanation[objective] = self.rank_by_heatmap(heat_HW, game.regions_HW, n_forwards)
-        return explanation
+        return [
+            CostedHeatmap(
+                self._build_heatmap(attribution, regions_HW),
+                attribution.evaluations + self._prior_forwards,
+                [objective],
+            )
+            for objective, attribution in attributions.items()
+        ]
 
     def rank_by_heatmap(self, heat_HW: Tensor, regions_HW: Tensor, evaluations: int) -> Attribution:
         """Rank the run's players by this method's heatmap."""

@@ -20,13 +20,16 @@ from ...inference.masking import WholeImageProgram
 from ...inference.masking.batch_budget import stack_on_device
 from ...inference.masking.zero import Zero
 from ...models import Model
-from .base import MethodCoroutine, use_for_all_objectives
 from .feature_layer import (
     LayerMethod,
     compute_feature_maps,
     upsample_maps,
 )
-from .heatmaps import HeatmapCoroutine, rank_players_by_heatmap
+from .heatmaps import (
+    CostedHeatmap,
+    CostedHeatmapCoroutine,
+    HeatmapCoroutine,
+)
 from .image_copies import ROWS_PER_REQUEST, TargetOutput, TargetOutputProgram
 
 
@@ -52,12 +55,11 @@ class ScoreCam(LayerMethod, place="scorecam"):
         """Return the largest number of forward passes: one per channel, plus the feature map."""
         return self.forwards + 1
 
-    def explain(self, game: Game) -> MethodCoroutine:
-        """Rank the players by the heatmap, and report the real number of forward passes."""
-        assert game.view is not None and game.regions_HW is not None
+    def request_heatmaps(self, game: Game) -> CostedHeatmapCoroutine:
+        """Compute the heatmap, and report the real number of forward passes."""
+        assert game.view is not None
         heat_HW, n_forwards = yield from self._compute_heatmap(game.view.image_CHW, game.target)
-        attribution = rank_players_by_heatmap(heat_HW, game.regions_HW, n_forwards)
-        return use_for_all_objectives(attribution, self.objectives)
+        return [CostedHeatmap(heat_HW, n_forwards)]
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Return the heatmap (H, W), which is 0 if every feature channel is constant."""

@@ -32,7 +32,7 @@ COMMAND_RECORDS = ("config.yaml", "command.txt", "repair.json")
 _KNOWN_BY_NAME = re.compile(r".*\.json|.*\.tar(\.index)?|command\.txt")
 """The receipts of these files ignore the content. A command repairs or extends such a file."""
 _UNIQUE_NAME = re.compile(
-    r"(staging|lock)/.*|(.*[/-])?[0-9a-f]{12,}\.json"
+    r"(staging|lock|kept-heatmaps)/.*|(.*[/-])?[0-9a-f]{12,}\.json"
     r"|.*/(.*-)?[0-9a-f]{12,}(-\d+)*\.(zip|pt|txt|parquet)"
 )
 """The user has no files with such names, so they need no receipts."""

@@ -17,6 +17,7 @@ import pyarrow as pa
 
 from ...core.storage import parts
 from ...core.storage.files import TEMPORARY_NAME_PATTERN
+from ...core.storage.heatmap_folders import copy_heatmaps, hash_version
 from ...core.storage.rewrite import remove_rows_from_part
 from ...core.system.counts import format_count
 from ...core.system.progress_bars import show_progress
@@ -27,6 +28,7 @@ from ..rows import CURVES
 from .directories import Directory
 from .index import RowIndex, combine_columns, list_distinct
 from .methods import REPEAT_ADVICE
+from .records import KeysByShard
 
 logger = logging.getLogger(__name__)
 
@@ -159,6 +161,18 @@ def copy_rows(
                 f"join: A command has rewritten a source during the join ({error}). Let it finish, "
                 "and run the same command again."
             ) from None
+
+
+def copy_kept_heatmaps(index: RowIndex, samples: KeysByShard | None) -> None:
+    """Copy the sources' current heatmaps, under the versions that their rows now have."""
+    joined = index.target.record.current
+    keys = samples and [key for own in samples.values() for key in own.to_pylist()]
+    for source in index.sources:
+        new_versions = {hash_version(None): hash_version(None)} | {
+            hash_version(version): hash_version(joined[version.fingerprint])
+            for version in source.versions
+        }
+        copy_heatmaps(source.run, index.target.run, new_versions, keys)
 
 
 def _compare_values(

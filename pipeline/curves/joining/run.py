@@ -127,6 +127,8 @@ def join_runs(
             records.join_display_names(index)
             copying.copy_rows(index, copied_N, model_names, lock.check, may_link=is_temporary)
             discard_shelved_copies(run)
+            if not is_temporary:
+                copying.copy_kept_heatmaps(index, samples)
             unfinished = {x for _, _, own in find_unfinished(run, requests) for x in own}
             requests = [
                 replace(x, state="finished")

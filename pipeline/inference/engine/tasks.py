@@ -77,6 +77,6 @@ def map_requests[Result](
             return stop.value
         reply = failure = None
         try:
-            reply = yield transform(request)
+            reply = yield request if isinstance(request, Future) else transform(request)
         except Exception as error:
             failure = error

@@ -249,10 +249,12 @@ class RunSession(ExitStack):
 
     def reconcile_rows(self, run: Run) -> Worklist:
         """Drop the stored rows that are no longer valid, and list the images that lack rows."""
-        work = run.inspector.work if run.inspector else None
+        work = None
         if run.inspector:
             run.rows.drop_invalid(run.inspector)
             _record_images(run, run.inspector.work.data)
+            with translate_write_errors(run.directory.out):
+                work = run.inspector.work.with_kept_heatmaps(run.directory)
         worklist = Worklist.from_balance(run.request, run.rows.subtract(work), work)
         if not worklist.images:
             n_rows = worklist.n_requested_rows

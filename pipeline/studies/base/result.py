@@ -27,6 +27,7 @@ class Result:
         name: The name under which sweeps and baselines record the rows.
         fingerprint: The identity of the rows. The names are not part of it.
         order_fingerprint: The identity of their orders, which other results may share.
+        heatmap_fingerprint: The identity of the heatmaps that their method may keep.
         variants: Each image gets a row for each of these.
         reading_stamp: It changes when the result reads other samples from the same shards.
         draws: The names under which the rows record the other images that they show.
@@ -44,6 +45,7 @@ class Result:
     masking: str = ""
     fingerprint: str
     order_fingerprint: str = ""
+    heatmap_fingerprint: str = ""
     variants: tuple[Variant, ...]
     reading_stamp: str = ""
     draws: tuple[str, ...] = ()

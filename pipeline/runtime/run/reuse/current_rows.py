@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 
 from ....core.storage import CommittedIndex, OutdatedRows, RunDir, rewrite
 from ....core.storage.balance import Balance, subtract_stored_rows
+from ....core.storage.heatmap_folders import remove_heatmaps, remove_unfinished_files
 from ....core.storage.versions import RowVersion, VersionRecord
 from ....core.storage.writer import recover_staging
 from ....errors import RunError, UsageError
@@ -65,6 +66,7 @@ class CurrentRows:
         """Leave only rows that are valid for the request, and record the stamps of its shards."""
         with translate_write_errors(self._run.out):
             recover_staging(self._run)
+            remove_unfinished_files(self._run)
             stored = self._settle("before_run", inspector, Evidence())
             self._missing = stored.missing
             # What was recorded about removed rows must not apply to their successors.
@@ -123,7 +125,8 @@ class CurrentRows:
         run = self._run
         match step := batch[0]:
             case steps.Shelve():
-                shelved = (x for x in batch if isinstance(x, steps.Shelve))
+                shelved = [x for x in batch if isinstance(x, steps.Shelve)]
+                self._drop_heatmaps({x.version.fingerprint for x in shelved if not x.is_verified})
                 VersionRecord(run).shelve(
                     *(x.version if x.is_verified else _mark_unknown(x.version) for x in shelved)
                 )
@@ -138,6 +141,7 @@ class CurrentRows:
             case steps.Drop():
                 _drop_rows(run, step)
             case steps.DropOrders(orders):
+                self._drop_heatmaps(orders)
                 _drop_orders(run, orders)
             case steps.DropStale():
                 self._drop_stale_rows(step)
@@ -152,6 +156,15 @@ class CurrentRows:
             case _:
                 assert inspector is not None
                 inspector.answer(step, self.request, evidence)
+
+    def _drop_heatmaps(self, fingerprints: Collection[str]) -> None:
+        """Remove the kept heatmaps behind some rows or orders that cannot be trusted."""
+        heatmaps = {
+            result.heatmap_fingerprint
+            for result in self.request.results
+            if result.fingerprint in fingerprints or result.order_fingerprint in fingerprints
+        }
+        remove_heatmaps(self._run, heatmaps)
 
     def _record_version(self, version: RowVersion) -> VersionRecord:
         record = VersionRecord(self._run)

@@ -158,11 +158,14 @@ class Worklist:
 
     @cached_property
     def _patterns(self) -> list[tuple[RequestedRows, Collection[object], int]]:
-        """Each distinct list of missing rows, those with a stored order, and its images' number."""
-        counts = Counter(
-            (shard.missing_nW[number].tobytes(), (shard.order_part_nW[number] >= 0).tobytes())
-            for shard, number in map(self._locate, self.images)
-        )
+        """Each distinct list of missing rows, those that need no method, and its images' number."""
+        counts = Counter[tuple[bytes, bytes]]()
+        for image in self.images:
+            shard, number = self._locate(image)
+            known_W = shard.order_part_nW[number] >= 0
+            if kept := self.work.list_results_with_heatmap(self.get_shard_and_key(image)[1]):
+                known_W |= [key in kept for key, _ in self._row_ids]
+            counts[shard.missing_nW[number].tobytes(), known_W.tobytes()] += 1
         return [
             (list(compress(self._row_ids, missing)), set(compress(self._row_ids, known)), n_images)
             for (missing, known), n_images in counts.items()

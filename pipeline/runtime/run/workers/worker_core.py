@@ -131,7 +131,7 @@ class WorkerCore:
                 free_bytes = measure_usable_memory(self.model, share.of_node, share.of_gpu)
                 max_images = count_fitting_images(self.model, free_bytes)
         self.pipeline = ImagePipeline(
-            work,
+            work.with_kept_heatmaps(run),
             self.engine,
             writer,
             images_in_engine=images_in_engine,

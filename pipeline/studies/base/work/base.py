@@ -23,7 +23,7 @@ from ....attribution.metrics.protocol import MetricTraits
 from ....core.components import compute_fingerprint
 from ....core.components.plugin_errors import locate_plugin_error
 from ....core.components.user_code.debugging import notice_error
-from ....core.storage import RowKind
+from ....core.storage import RowKind, RunDir
 from ....data import Sample, SampleRef
 from ....data.annotations.box_settings import renumber_box_classes
 from ....data.classes.class_matching import remap_sample_label
@@ -258,6 +258,14 @@ class Work:
         The unit is a forward pass. `known` holds the requested rows that can reuse stored values.
         """
         return self.forwards_per_row * len(requested)
+
+    def with_kept_heatmaps(self, run: RunDir) -> Self:
+        """Return a work that keeps expensive heatmaps in a directory. Only the main job does."""
+        return self
+
+    def list_results_with_heatmap(self, image_key: str) -> list[str]:
+        """Return the keys of the results whose method has kept a heatmap of an image."""
+        return []
 
     def release_device_memory(self) -> None:
         """Free what the work has put on a GPU besides the model. A worker calls this at the end."""
