@@ -25,7 +25,7 @@ methods:
   occlusion: {patch: 32, stride: 16}  # Cheaper settings than the method's defaults.
   kernel_shap: {forwards: 300}  # Cheaper settings than the method's defaults.
   rise_players: {forwards: 300}  # Cheaper settings than the method's defaults.
-target: prediction  # The class to explain: prediction | label | a class index or name
+target: prediction  # The class to explain: prediction | label | a class index or name | a rank, such as rank2 for the runner-up
 metrics: [regions]  # A list with the one metric of this command.
 curve_maskings: []  # The one masking of the curves, as in 'curve_maskings=[donors]'. The default is one that no search has used: blur, or zero if masking is blur or token_drop. Under its own masking, a search is listed but not ranked.
 curve_points: null  # This command needs whole curves.

@@ -15,7 +15,7 @@ defaults:
   - experiment: null
 
 out: runs/${dataset.name}  # The run directory: a path or any fsspec URL, such as s3://bucket/run.
-target: prediction  # The class to explain: prediction | label | a class index or name
+target: prediction  # The class to explain: prediction | label | a class index or name | a rank, such as rank2 for the runner-up
 metrics: [regions, imputed]  # The metrics of the table, as in 'metrics=[regions,pointing]' metrics.pointing.tolerance=0. recommended stands for mosaic and imputed. --help-all lists their names.
 curve_maskings: []  # Further maskings under which the same orders are scored, as in 'curve_maskings=[blur,donors]' curve_maskings.blur.sigma=5. The methods are then also ranked under those that none of them used.
 curve_points: null  # Estimate the mean AUCs and curves from about so many points of each curve, such as 8. null scores whole curves.

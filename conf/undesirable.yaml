@@ -11,7 +11,7 @@ defaults:
   - experiment: null
 
 out: runs/${dataset.name}  # The run directory: a path or any fsspec URL, such as s3://bucket/run.
-target: prediction  # The class whose probability the masks raise: prediction | label | a class index or name
+target: prediction  # The class whose probability the masks raise: prediction | label | a class index or name | a rank, such as rank2 for the runner-up
 trials: 1  # The optimisations per image. They differ only by a method's noise and start.
 controls: [random, shifted, inverse_saliency, full_blur, greedy]  # The baselines that each mask is compared with.
 greedy_grid: 14  # The number of patches per side for the control greedy.

@@ -77,8 +77,9 @@ def explain(
             - An integer tensor (C, H, W) or (B, C, H, W), which holds pixels from 0 to 255.
             - A float tensor (C, H, W) or (B, C, H, W), which must be normalised already.
             - A batch from a `DataLoader`. Its labels are ignored.
-        target: The class to explain, as an index or a name. Pass one class for all images, or a
-            sequence with a class for each image. None explains the predicted class.
+        target: The class to explain, as an index, a name, or a rank such as `"rank2"` for the
+            runner-up. Pass one class for all images, or a sequence with a class for each image.
+            None explains the predicted class.
         method: The attribution method, as a name from `conf/methods`, a method object, or a
             function `(model, images, targets) -> heatmaps`.
         grid: The number of patches along each side of the image. None chooses 7, or the nearest

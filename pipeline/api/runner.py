@@ -13,6 +13,7 @@ from ..attribution.methods import Attribution
 from ..attribution.methods.base import get_explained_output
 from ..attribution.methods.heatmaps import EMPTY_HEATMAP
 from ..attribution.methods.interaction import StepGains, split_step_gains
+from ..core.class_ranks import parse_rank
 from ..core.components import get_component_name
 from ..core.facts import EXPLAINED_OUTPUTS, Fact
 from ..core.system.counts import join_words
@@ -35,6 +36,7 @@ from ..inference.players.protocol import PlayersTraits
 from ..models import Model
 from ..models.questions import YES_CLASS
 from ..studies.base.statement import TARGET_NAMES, Statement, state_choice, state_masking
+from ..studies.base.work.forward import check_rank, find_class_of_rank
 from .caller_warnings import warn_caller
 from .curve import Curve
 from .presets import resolve_component
@@ -55,7 +57,7 @@ CURVE_COLUMNS = tuple(field.name for field in fields(Curve))
 
 def explain_stream(
     model: Model,
-    items: Iterable[tuple[Tensor, int | None, Any]],
+    items: Iterable[tuple[Tensor, int | str | None, Any]],
     n_images: int | None,
     grid: int | None,
     players: Players | None,
@@ -100,7 +102,7 @@ def explain_stream(
     task_builder = _TaskBuilder(explainer, answer, ArrayBlocks(in_flight))
     requests: set[tuple[bool, str]] = set()
 
-    def start_task(index: int, image_CHW: Tensor, target: int | None, method: Any) -> Any:
+    def start_task(index: int, image_CHW: Tensor, target: int | str | None, method: Any) -> Any:
         requests.add((target is not None, get_explained_output(method, model)))
         return task_builder.explain_item(index, image_CHW, target, method)
 
@@ -183,14 +185,18 @@ def open_image_game(
     players: Players,
     masking: Masking,
     image_CHW: Tensor,
-    target: int | None,
+    target: int | str | None,
     key: str,
 ) -> EngineCoroutine[tuple[ImageSession, Game, int]]:
     """Divide an image into regions, run the model on it, and open its game.
 
-    A `target` of None stands for the prediction, and `key` seeds the image's randomness. The
-    coroutine returns the image's session, its game and the predicted class.
+    `target` is a class, a rank such as `rank2`, or None for the prediction. `key` seeds the image's
+    randomness. The coroutine returns the image's session, its game and the predicted class.
     """
+    if isinstance(target, str):
+        rank = parse_rank(target) or 1
+        check_rank(rank, model, has_answer=False)
+        target = yield from find_class_of_rank(image_CHW, rank)
     view = View(image_CHW, model.preprocessing)
     needs_heatmap = bool(PlayersTraits(players).prior)
     session = ImageSession(model, view, None if needs_heatmap else players(view), key)
@@ -231,7 +237,7 @@ class _TaskBuilder:
     blocks: ArrayBlocks
 
     def explain_item(
-        self, index: int, image_CHW: Tensor, target: int | None, method: Any
+        self, index: int, image_CHW: Tensor, target: int | str | None, method: Any
     ) -> EngineCoroutine[_ImageResult]:
         """Explain one image's target class, or the box, words or other output of `answer`.
 
@@ -239,7 +245,9 @@ class _TaskBuilder:
         """
         if self.answer is None:
             return (yield from self._explain_class(index, image_CHW, target, method, {}))
-        answer_target = "prediction" if target is None else target
+        if isinstance(target, str):
+            check_rank(parse_rank(target) or 1, self.explainer.model, has_answer=True)
+        answer_target = target if isinstance(target, int) else "prediction"
         question = yield from request_question(self.answer, image_CHW, None, answer_target)
         # With a question attached, the model acts as a classifier with the classes no and yes.
         task = self._explain_class(index, image_CHW, YES_CLASS, method, question.columns)
@@ -249,7 +257,7 @@ class _TaskBuilder:
         self,
         index: int,
         image_CHW: Tensor,
-        target: int | None,
+        target: int | str | None,
         method: Any,
         answer_details: Mapping[str, Any],
     ) -> EngineCoroutine[_ImageResult]:

@@ -54,8 +54,8 @@ def find_class_names(model_argument: Any, model: Model) -> Sequence[str]:
 
 def resolve_target_names(
     targets: Iterable[int | str | None], class_names: Sequence[str]
-) -> Iterable[int | None]:
-    """Replace the class names among the targets with class indices.
+) -> Iterable[int | str | None]:
+    """Replace the class names among the targets with class indices. A rank such as `rank2` stays.
 
     A sequence is converted at once, and an iterator lazily.
     """
@@ -83,17 +83,20 @@ def _parse_target(value: Any) -> int | str | None:
     )
 
 
-def _find_class_index(name: str, class_names: Sequence[str]) -> int:
+def _find_class_index(name: str, class_names: Sequence[str]) -> int | str | None:
     """Look up a class name as the setting `target` does, but word the error for Python callers.
 
     Raises UsageError if the name is unknown or ambiguous.
     """
     try:
-        return resolve_target(name, class_names)
+        target = resolve_target(name, class_names)
     except UsageError:
         raise UsageError(
             f"target: {name!r} does not identify a class. {_suggest_classes(name, class_names)}"
         ) from None
+    if target == "label":
+        raise UsageError("target: The images have no labels here. Pass the class of each image.")
+    return None if target == "prediction" else target
 
 
 def _suggest_classes(name: str, class_names: Sequence[str]) -> str:

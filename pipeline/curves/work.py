@@ -355,7 +355,7 @@ class CurvesWork(Work):
         requested_class = None
         label_error = None
         try:
-            requested_class = self.get_requested_class(sample)
+            requested_class = yield from self.find_requested_class(sample, session.view.image_CHW)
         except ValueError as error:
             label_error = error  # It is raised below, after the prediction has been stored.
         session.label_classes = sample.known_classes if self.model.is_multi_label else ()

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ..analysis.statistics.label_fit import OVERRULING_ADVICE
+from ..core.class_ranks import parse_rank
 from ..core.facts import OWN_TRANSFORM, UNUSED_DEFAULTS_KEY
 from ..core.system.fact_lines import print_facts
 from ..data.shards import Shards
@@ -79,7 +80,7 @@ class LabelCheck:
 def needs_class_order(settings: Mapping[str, Any], work: Work) -> bool:
     """Check whether the rows or an audit read labels, or whether the target is a class's name."""
     target = str(settings.get("target", "prediction"))
-    is_named = target != "prediction" and not target.isdigit()
+    is_named = target != "prediction" and not (target.isdigit() or parse_rank(target))
     return work.needs_labels or is_named or _is_audit(settings)
 
 

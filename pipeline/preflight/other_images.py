@@ -44,7 +44,8 @@ def _check_partners(work: Work, draw: Draw, view: View) -> None:
     engine = Engine(work.model, counts_flops=False)
     session = ImageSession(work.model, view, None, view.sample.key)
     try:
-        requested_class = work.get_requested_class(view.sample)
+        finding = work.find_requested_class(view.sample, view.image_CHW)
+        (requested_class,) = engine.run([finding], in_flight=1)
         (classes,) = engine.run([session.evaluate_full_image(Zero(), None)], in_flight=1)
         target = work.select_target(requested_class, *classes)
     except ValueError:  # The run stores this error in the rows of the image.

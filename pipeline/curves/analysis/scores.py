@@ -18,6 +18,7 @@ from ...analysis.report.image_reader import load_class_names
 from ...analysis.statistics.groups import IMAGE_COLUMNS, split_by_group
 from ...attribution.metrics.direction import MORE_IS_BETTER
 from ...core.cell_record import CellRecord
+from ...core.class_ranks import parse_rank
 from ...core.storage import RunDir, RunView
 from ...core.storage.parts import find_distinct_rows, to_float_array
 from ...core.storage.provenance import StoredSettings
@@ -260,6 +261,8 @@ def name_class(names: Sequence[str], index: int | None) -> str | None:
 def _name_target_kind(stored: StoredSettings) -> str:
     if stored.answer:
         return "answer"
+    if rank := parse_rank(stored.target):
+        return "prediction" if rank == 1 else "rank"
     return str(stored.target) if stored.target in ("prediction", "label") else "fixed class"
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...attribution.methods.base import MethodTraits
 from ...attribution.metrics.full_heatmaps import has_pooled_heatmap
+from ...core.class_ranks import describe_rank, parse_rank
 from ...core.components import get_component_name
 from ...core.components.metric_settings import DEFAULT_METRIC
 from ...core.facts import EXPLAINED_OUTPUTS, GIVEN, INPUT_FACTS, Fact, Source, name_zero
@@ -199,6 +200,8 @@ def describe_target(stored: StoredSettings, class_names: Sequence[str] = ()) -> 
     """Name what is explained for each image, as in "the predicted class"."""
     if stored.answer:
         return f"its answer ({stored.answer['_target_'].rpartition('.')[2].lower()})"
+    if rank := parse_rank(stored.target):
+        return describe_rank(rank)
     target = str(stored.target)
     is_named = target.isdigit() and int(target) < len(class_names)
     name = f" ({class_names[int(target)].partition(',')[0]})" if is_named else ""

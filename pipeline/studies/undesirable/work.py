@@ -137,7 +137,7 @@ class MasksWork(Work):
             prediction = columns["prediction"] = int(logits_K.argmax())
             sample = replace(sample, label=sample.resolve_label(prediction))
             columns["label"] = sample.label
-            requested_class = self.get_requested_class(sample)
+            requested_class = yield from self.find_requested_class(sample, image_CHW)
             columns["target"] = self.select_target(requested_class, prediction, len(logits_K))
         except Exception as error:
             return self.build_failed_rows(sample.shard, sample.key, requested, error, **columns)

@@ -11,7 +11,7 @@ from collections.abc import Collection, Container, Generator, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import islice
-from typing import Any, ClassVar, Literal, NamedTuple, Self
+from typing import Any, ClassVar, NamedTuple, Self
 
 import numpy as np
 import pyarrow as pa
@@ -20,6 +20,7 @@ import torch
 from torch import Tensor
 
 from ....attribution.metrics.protocol import MetricTraits
+from ....core.class_ranks import parse_rank
 from ....core.components import compute_fingerprint
 from ....core.components.plugin_errors import locate_plugin_error
 from ....core.components.user_code.debugging import notice_error
@@ -41,7 +42,7 @@ from ..result import Result
 from .candidates import Candidates
 from .class_matching import ClassMatch
 from .draws import Draw, ImageDraws
-from .forward import ForwardProgram
+from .forward import ForwardProgram, find_class_of_rank
 from .loading import load_configured_model, open_dataset_for_model, preprocess_sample
 from .missing_labels import check_samples_have_labels
 from .trials import Subject, TrialImage
@@ -98,7 +99,7 @@ class Work:
         fingerprints: The fingerprint of each result's rows, by its key.
         order_fingerprints: The fingerprint of the reusable part of each method's rows. A stored
             row with the same order fingerprint is passed in as a known row.
-        target: The class to explain: the prediction, the label, or a class index.
+        target: The class to explain: `prediction`, `label`, a rank such as `rank2`, or an index.
         answer: The output to explain if it is not a class, such as a box or generated text.
         source_run: Another run directory from which known rows are read, or an empty string.
         classes: The correspondence between the dataset's classes and the model's classes.
@@ -117,7 +118,7 @@ class Work:
     model: Model
     fingerprints: Mapping[str, str]
     order_fingerprints: Mapping[str, str] = field(default_factory=dict)
-    target: Literal["prediction", "label"] | int = "prediction"
+    target: str | int = "prediction"
     answer: Answer | None = None
     source_run: str = ""
     classes: ClassMatch = field(default_factory=ClassMatch)
@@ -502,14 +503,22 @@ class Work:
         if expects_labels and self.answer is None:
             check_samples_have_labels(self.data, refs)
 
+    def find_requested_class(
+        self, sample: Sample, image_CHW: Tensor
+    ) -> EngineCoroutine[int | None]:
+        """Return `get_requested_class`, or run the model to find the class of a rank."""
+        if rank := parse_rank(self.target):
+            return (yield from find_class_of_rank(image_CHW, rank))
+        return self.get_requested_class(sample)
+
     def get_requested_class(self, sample: Sample) -> int | None:
-        """Return the class index that the setting `target` selects, or None for the prediction.
+        """Return the class index that the setting `target` selects, or None if the model decides.
 
         A missing, ambiguous or negative label raises `ValueError`.
         """
-        if self.target == "prediction":
+        if isinstance(self.target, str) and self.target != "label":
             return None
-        target = sample.label if self.target == "label" else self.target
+        target = self.target if isinstance(self.target, int) else sample.label
         if target is None:
             raise ValueError("The sample has no label to explain. Use target=prediction.")
         if self.target == "label" and sample.same_name_labels:

@@ -11,6 +11,7 @@ from typing import Any, Literal
 
 import numpy as np
 
+from ....core.class_ranks import parse_rank
 from ....data.classes.class_matching import (
     ClassMapping,
     ClassSpellings,
@@ -235,13 +236,21 @@ def _sample_label_numbers(data: Shards) -> list[str]:
 def resolve_target(target: str, class_names: Sequence[str]) -> Any:
     """Convert the text of the setting `target` to the value that `Work.target` takes.
 
-    `prediction` and `label` stay as they are, and a class index or a class name becomes an int.
+    `prediction`, `label` and a rank such as `rank2` stay as they are, but `rank1` is `prediction`.
+    A class index or a class name becomes an int.
     """
     if target in ("prediction", "label"):
         return target
     if target.isdigit():
         return int(target)
     (indices,) = match_class_names([target], expand_class_spellings(class_names))
+    if (rank := parse_rank(target)) and indices:
+        raise UsageError(
+            f"target={target}: This is a rank, but also the name of the class {indices[0]}. Use "
+            "the index of that class, or rename the class."
+        )
+    if rank:
+        return "prediction" if rank == 1 else target
     if len(indices) == 1:
         return indices[0]
     if indices:
@@ -251,7 +260,7 @@ def resolve_target(target: str, class_names: Sequence[str]) -> Any:
         )
     raise UsageError(
         f"target={target!r}: No class has this name. Use 'prediction' or 'label', a class index or "
-        f"a class name.{_suggest_class_names(target, class_names)}"
+        f"a class name, or 'rank2' for the runner-up.{_suggest_class_names(target, class_names)}"
     )
 
 

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor
 
+from ....core.class_ranks import parse_rank
 from ....core.components import build_component, build_from_settings
 from ....core.components.run_settings import PRECISIONS
 from ....core.system.reference_location import get_reference_location
@@ -34,6 +35,7 @@ from .class_matching import (
     resolve_target,
 )
 from .fingerprints import build_shared_identity
+from .forward import check_rank
 from .reference import Reference
 
 
@@ -125,6 +127,8 @@ def open_dataset_for_model(settings: Mapping[str, Any], model: Model) -> Matched
     target = resolve_target(settings["target"], classes.names)
     if target == "label" and classes.attribute is not None:
         target = classes.attribute
+    if rank := parse_rank(target):
+        check_rank(rank, model, has_answer=bool(settings.get("answer")))
     identity = build_shared_identity(
         model,
         model_settings=settings["model"],
