@@ -74,11 +74,11 @@ def test_insignificant_lead_is_reported_as_a_tie(tmp_path):
     assert "cannot be told apart from" in html and html.count("<td><u>") == 1
 
 
-@pytest.mark.parametrize(("lead", "shown"), [(0.06, "26"), (0.001, "-")])
+@pytest.mark.parametrize(("lead", "shown"), [(0.06, "33"), (0.001, "-")])
 def test_more_images_are_conditional_and_never_a_large_multiple_of_those_seen(
     tmp_path, lead, shown
 ):
-    """With a standard deviation of 0.107, the leads need about 34 and 120,000 images in all."""
+    """With a standard deviation of 0.107, the leads need about 41 and 120,000 images in all."""
     aucs = 0.5 + lead + np.tile([0.1, -0.1], 4)
     run = write_run(tmp_path, {"a": list(aucs), "b": [0.5] * 8})
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})

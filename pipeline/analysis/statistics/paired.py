@@ -18,13 +18,12 @@ from .intervals import (
     estimate_difference,
     estimate_mean,
     get_min_sample_size,
-    locate_interval,
 )
 
 POWER = 0.8
 """The probability with which a planned sample detects a true difference."""
 
-MAX_MORE_IMAGES = 10**12
+MAX_IMAGES = 10**12
 """A difference that would need more images is a rounding error, and gets no estimate."""
 
 
@@ -89,41 +88,35 @@ def apply_holm_correction(p_m: Sequence[float], n_comparisons: int | None = None
     return np.minimum(adjusted[: len(p_m)], 1)
 
 
-def estimate_more_images(difference: Estimate, confidence: float) -> int | None:
-    """Estimate how many more images would make the observed difference significant.
+def estimate_needed_images(pilot: Estimate, difference: float, confidence: float) -> int | None:
+    """Estimate how many images in all detect a true difference, given the spread in a pilot.
 
     The estimate is for 80% power under the test that gives the verdict, with its correction for
     skewness. It assumes that clusters keep their size, so that the mean's variance falls as 1 / n.
+    The pilot's allowance for outliers counts as variance, because a small sample often lacks them.
 
     Returns:
-        The number of additional images. It is 0 if the difference is already significant, and None
-        if the difference is practically 0 or its standard error is unknown.
+        None if the difference is practically 0, or if the pilot's standard error is unknown.
     """
-    if not math.isfinite(difference.error):
+    if not (difference and math.isfinite(pilot.error)):
         return None
-    n = difference.n
-    growth_to_minimum = get_min_sample_size(confidence) / difference.effective_clusters
-    images_to_minimum = math.ceil((growth_to_minimum - 1) * n)
-    side = locate_interval(*difference.compute_interval(confidence))
-    if images_to_minimum <= 0 and side in ("above", "below"):
-        return 0
-    if not difference.mean:
-        return None
-    z_power = math.copysign(_compute_quantiles(confidence, POWER)[1], difference.mean)
+    z_power = math.copysign(_compute_quantiles(confidence, POWER)[1], difference)
 
-    def is_detected(n_more: int) -> bool:
-        growth = 1 + n_more / n
-        grown = replace(
-            difference,
-            error=difference.error / math.sqrt(growth),
-            clusters=round(difference.clusters * growth),
-            effective_clusters=difference.effective_clusters * growth,
+    def is_detected(n_images: int) -> bool:
+        growth = n_images / pilot.n
+        error = pilot.test_error / math.sqrt(growth)
+        unlucky = replace(
+            pilot,
+            mean=difference - z_power * error,
+            error=error,
+            clusters=round(pilot.clusters * growth),
+            effective_clusters=pilot.effective_clusters * growth,
         )
-        unlucky = replace(grown, mean=grown.mean - z_power * grown.test_error)
-        return unlucky.mean * difference.mean > 0 and unlucky.compute_p_value() <= 1 - confidence
+        return unlucky.mean * difference > 0 and unlucky.compute_p_value() <= 1 - confidence
 
-    n_more = bisect_left(range(MAX_MORE_IMAGES), True, max(1, images_to_minimum), key=is_detected)
-    return n_more if n_more < MAX_MORE_IMAGES else None
+    fewest = math.ceil(get_min_sample_size(confidence) * pilot.n / pilot.effective_clusters)
+    n_images = bisect_left(range(MAX_IMAGES), True, fewest, key=is_detected)
+    return n_images if n_images < MAX_IMAGES else None
 
 
 def estimate_sample_size(

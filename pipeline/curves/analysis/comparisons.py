@@ -13,7 +13,7 @@ from ...analysis.statistics.intervals import (
     compute_probability_above,
     estimate_mean,
 )
-from ...analysis.statistics.paired import compare_paired, estimate_more_images
+from ...analysis.statistics.paired import compare_paired, estimate_needed_images
 from ...analysis.statistics.pooled_ratios import linearise_ratios
 from ...analysis.statistics.standings import compute_performance_profile, compute_standings
 from ...attribution.methods.base import MethodTraits
@@ -146,7 +146,9 @@ def _estimate_images_to_decide(
     """
     if conclusion.is_significant:
         return 0
-    return estimate_more_images(difference, 1 - (1 - confidence) / conclusion.correction_factor)
+    corrected = 1 - (1 - confidence) / conclusion.correction_factor
+    n_images = estimate_needed_images(difference, difference.mean, corrected)
+    return n_images and max(1, n_images - difference.n)
 
 
 def get_verdict_sign(column: GridColumn, cell: GridCell, reference: GridCell) -> int:

@@ -8,11 +8,11 @@ from scipy import stats
 
 from pixel_quorum.analysis.statistics import bootstrap, intervals
 from pixel_quorum.analysis.statistics.bootstrap import _compute_quantiles
-from pixel_quorum.analysis.statistics.intervals import estimate_mean
+from pixel_quorum.analysis.statistics.intervals import estimate_difference, estimate_mean
 from pixel_quorum.analysis.statistics.paired import (
     apply_holm_correction,
     compare_paired,
-    estimate_more_images,
+    estimate_needed_images,
 )
 from pixel_quorum.analysis.statistics.standings import (
     compute_performance_profile,
@@ -130,26 +130,24 @@ def test_paired_comparison_matches_known_values_and_the_t_test():
     assert (symmetric.mean.low, symmetric.mean.high) == pytest.approx((bounds.low, bounds.high))
     assert symmetric.p == pytest.approx(reference.pvalue)
     tied = compare_paired(np.zeros(4))
-    assert (tied.p, tied.rank_biserial, estimate_more_images(tied.mean, 0.95)) == (1.0, 0.0, None)
+    assert (tied.p, tied.rank_biserial) == (1.0, 0.0)
 
 
-def test_estimated_additional_images_give_80_percent_power():
+@pytest.mark.parametrize("n_pilot", [30, 100])
+def test_a_sample_of_the_needed_size_detects_the_difference_four_times_in_five(n_pilot):
     rng = np.random.default_rng(7)
-    first = compare_paired(rng.normal(0.1, 1, 60))
-    n_more = estimate_more_images(first.mean, 0.95)
-    assert first.mean.low < 0 < first.mean.high and n_more
-    truth, spread = first.mean.mean, first.mean.error * np.sqrt(60)
-    n = 60 + n_more
-    half_width = 1.96 * spread / np.sqrt(n)
-    assert stats.norm.cdf((abs(truth) - half_width) / spread * np.sqrt(n)) == pytest.approx(
-        0.8, abs=0.01
-    )
-    assert estimate_more_images(compare_paired(rng.normal(1, 1, 60)).mean, 0.95) == 0
+    detections = []
+    for _ in range(300):
+        pilot = estimate_difference(rng.laplace(0, 1, n_pilot))
+        n_images = estimate_needed_images(pilot, 0.2, 0.95)
+        detections.append(estimate_difference(rng.laplace(0.2, 1, n_images)).low > 0)
+    assert 0.75 < np.mean(detections) < 0.9
 
 
-def test_a_difference_of_a_rounding_error_has_no_estimate_of_additional_images():
-    comparison = compare_paired(np.tile([-0.1, 0.1], 20) + 1e-15)
-    assert comparison.mean.mean != 0 and estimate_more_images(comparison.mean, 0.95) is None
+def test_a_difference_of_a_rounding_error_has_no_estimate_of_the_needed_images():
+    pilot = estimate_difference(np.tile([-0.1, 0.1], 20))
+    assert estimate_needed_images(pilot, 1e-15, 0.95) is None
+    assert estimate_needed_images(pilot, 0.0, 0.95) is None
 
 
 def test_p_value_accounts_for_clusters():
