@@ -1,38 +1,48 @@
-"""Measure how often early stopping refutes a true mean, although it tests after every image.
+"""Measure how often the sequential test calls one of two equally good methods better.
 
-python -m benchmarks.sequential_errors
+python -m benchmarks.attribution.sequential_errors
 """
+
+from collections.abc import Callable
 
 import numpy as np
 
-from pixel_quorum.analysis.statistics import confidence_sequence
+from pixel_quorum.analysis.statistics.decision import decide_from_gains
 
 ALPHA = 0.05
 N_RUNS = 2000
+POPULATIONS: dict[str, Callable[[np.random.Generator, int], np.ndarray]] = {
+    "binary": lambda rng, n: rng.choice([-1.0, 1.0], n),
+    "normal": lambda rng, n: rng.normal(0, 0.04, n),
+    "skewed": lambda rng, n: rng.beta(5, 2, n) - 5 / 7,
+    "mostly tied": lambda rng, n: (rng.random(n) < 0.1) * (rng.beta(1, 3, n) - 1 / 4),
+    "outliers": lambda rng, n: rng.normal(-0.009, 0.04, n) + 0.3 * (rng.random(n) < 0.03),
+}
+"""Each function draws n advantages whose true mean is 0."""
 
 
-def measure_error_rate(runs: int, total: int, rng: np.random.Generator) -> float:
-    """Return how often the true mean is refuted at any time, over four kinds of population."""
-    n_refuted = 0
-    for run in range(runs):
-        kind = run % 4
-        x_n, mean = [
-            lambda: (rng.integers(0, 2, total).astype(float), 0.5),
-            lambda: (rng.beta(5, 2, total), 5 / 7),
-            lambda: (0.5 + 0.02 * rng.normal(size=total), 0.5),
-            lambda: ((rng.random(total) < 0.03) * rng.random(total), 0.015),
-        ][kind]()
-        low = confidence_sequence.find_refutation_time(x_n, mean, ALPHA)
-        high = confidence_sequence.find_refutation_time(1 - x_n, 1 - mean, ALPHA)
-        n_refuted += low is not None or high is not None
-    return n_refuted / runs
+def measure_error_rates(
+    population: str, n_runs: int, total: int, rng: np.random.Generator
+) -> tuple[float, float]:
+    """Return how often a run stops early with a verdict, and how often it ends with any verdict."""
+    n_early = n_wrong = 0
+    for _ in range(n_runs):
+        gain_n = POPULATIONS[population](rng, total)
+        early, last = (
+            decide_from_gains(seen_n, total, margin=0, alpha=ALPHA).verdict
+            for seen_n in (gain_n[:-1], gain_n)
+        )
+        n_early += early is not None
+        n_wrong += (early or last) is not None
+    return n_early / n_runs, n_wrong / n_runs
 
 
 def main() -> None:
-    """Print the rate of errors for a small and a large data set."""
+    """Print the rates of errors for a small and a large data set."""
     for total in (150, 1500):
-        rate = measure_error_rate(N_RUNS, total, np.random.default_rng(1))
-        print(f"{total} images: the truth was refuted in {rate:.2%} of {N_RUNS} runs.")
+        for population in POPULATIONS:
+            early, wrong = measure_error_rates(population, N_RUNS, total, np.random.default_rng(1))
+            print(f"{total} images, {population}: {wrong:.1%} wrong, {early:.1%} before the end")
 
 
 if __name__ == "__main__":

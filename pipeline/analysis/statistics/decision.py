@@ -1,18 +1,17 @@
 """Decide with as few images as possible whether a method is better, worse or equivalent.
 
-Images are taken in a random order that depends only on a seed and their names. After each image,
-the confidence sequence of the mean difference is checked (see `confidence_sequence`). The question
-is decided the first time that the interval lies completely above the margin, below minus the
-margin, or between the two. Such a decision is wrong in at most a fraction alpha of all runs.
+Images are taken in a random order that depends only on a seed and their names. The question is
+decided at the first look of the sequential test (see `sequential`) whose interval lies completely
+above the margin, below minus the margin, or between the two.
 
-When all images have been evaluated, they are tested once as a fixed sample (see `certainty`), and
-that verdict takes precedence, so that it agrees with the report. Both tests are about further
-images from the same source. The mean over the evaluated images is known exactly.
+When all images have been evaluated, the verdict of the last look takes precedence, so that it
+agrees with the report. The test is about further images from the same source. The mean over the
+evaluated images is known exactly.
 """
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
@@ -21,17 +20,9 @@ import pyarrow as pa
 from ...attribution.metrics.direction import Directions, get_direction_sign, is_estimated_measure
 from ...core.system.name_hashes import draw_sort_key
 from ...errors import UsageError
-from .confidence_sequence import (
-    compute_confidence_sequence,
-    find_refutation_time,
-)
 from .groups import IMAGE_COLUMNS
-from .intervals import (
-    estimate_mean,
-    get_min_sample_size,
-    has_too_few_samples,
-    locate_interval,
-)
+from .intervals import get_min_sample_size, locate_interval
+from .sequential import estimate_advantage, list_look_strides
 
 VERDICTS = {"above": "better", "below": "worse", "within": "equivalent"}
 """The verdict for each position of the interval relative to the margin."""
@@ -52,8 +43,8 @@ class Decision:
         difference: The method's mean advantage on the `n` images.
         low: The lower bound of the advantage on further images. It is NaN for too few images.
         high: The upper bound of that advantage.
-        once: True if the interval comes from one test of all images, and False if it comes from the
-            confidence sequence.
+        once: True if the interval comes from the test of all images, and False if it comes from an
+            earlier look.
     """
 
     verdict: str | None
@@ -74,10 +65,10 @@ class Decision:
         images = f"{self.n} of {self.total} images"
         difference = f"difference {self.difference:+.4f}"
         if math.isnan(self.low):
-            minimum = get_min_sample_size(1 - self.alpha)
+            needed = f"at least {get_min_sample_size(1 - self.alpha)}" if self.once else "more"
             return (
                 f"not decided after {images}: {difference} on these images, but a conclusion "
-                f"needs at least {minimum} images"
+                f"needs {needed} images"
             )
         test = "single test" if self.once else "sequential test"
         interval_text = (
@@ -226,16 +217,12 @@ def decide_from_gains(gain_n: np.ndarray, total: int, *, margin: float, alpha: f
             "Some differences are larger than 1, but a decision needs a quantity from 0 to 1. "
             "Use until.quantity=auc_top1, or compare the methods with `pixel-quorum aggregate`."
         )
-    final = None
-    if len(gain_n) >= total and len(finite_gain_n):
-        final = _test_once(finite_gain_n, total, margin, alpha)
-        if final.verdict is None:
-            return final
     # A failed pair counts as a difference of 0, so that no image drops out of the random order.
-    sequential = _test_sequentially(np.nan_to_num(gain_n), total, margin, alpha)
-    if final is not None and final.verdict != sequential.verdict:
-        return final
-    return sequential
+    early = _test_early_looks(np.nan_to_num(gain_n), total, margin, alpha)
+    if len(gain_n) < total or not len(finite_gain_n):
+        return early
+    final = _test_look(finite_gain_n, total, margin, alpha, is_last=True)
+    return early if final.verdict is not None and final.verdict == early.verdict else final
 
 
 def build_decision_record(
@@ -251,67 +238,32 @@ def build_decision_record(
     }
 
 
-def _test_sequentially(gain_n: np.ndarray, total: int, margin: float, alpha: float) -> Decision:
-    """Return the first verdict that the confidence sequence reaches, or an undecided result.
+def _test_early_looks(gain_n: np.ndarray, total: int, margin: float, alpha: float) -> Decision:
+    """Return the first verdict before the last look, or else the state at the latest look."""
+    decision = _test_look(gain_n, total, margin, alpha, is_last=False)
+    decision = replace(decision, verdict=None, low=math.nan, high=math.nan)
+    for stride in list_look_strides(total)[:-1]:
+        n_images = math.ceil(total / stride)
+        if decision.verdict is None and n_images <= len(gain_n):
+            decision = _test_look(gain_n[:n_images], total, margin, alpha, is_last=False)
+    return decision
 
-    `gain_n` has one difference in [-1, 1] per image. The verdict is `better`, `worse`, `equivalent`
-    (only with a margin above 0) or None.
-    """
-    # The bets need values in [0, 1], so the gains and the margins are rescaled.
-    x_n = (1 + gain_n) / 2
-    upper_margin = (1 + margin) / 2
-    lower_margin = (1 - margin) / 2
-    never = len(gain_n) + 1
 
-    def count_images_to_exceed(values_n: np.ndarray, mean: float) -> int:
-        """Return how many values prove that their mean is above `mean`, or `never`."""
-        return find_refutation_time(values_n, mean, alpha) or never
-
-    images_needed = {
-        "better": count_images_to_exceed(x_n, upper_margin),
-        "worse": count_images_to_exceed(1 - x_n, upper_margin),
-        "equivalent": never,
-    }
-    if margin:
-        images_needed["equivalent"] = max(
-            count_images_to_exceed(x_n, lower_margin), count_images_to_exceed(1 - x_n, lower_margin)
-        )
-    verdict = min(images_needed, key=lambda name: images_needed[name])
-    n = min(images_needed[verdict], len(gain_n))
-    low, high = compute_confidence_sequence(gain_n[:n], alpha)
+def _test_look(
+    gain_n: np.ndarray, total: int, margin: float, alpha: float, *, is_last: bool
+) -> Decision:
+    """Return the verdict of one look, or None. `equivalent` needs a margin above 0."""
+    n_looks = len(list_look_strides(total))
+    gain = estimate_advantage(gain_n, alpha, n_looks=n_looks, is_last=is_last)
+    verdict = VERDICTS.get(locate_interval(gain.low, gain.high, margin))
     return Decision(
-        verdict=verdict if images_needed[verdict] < never else None,
-        n=n,
-        total=total,
-        difference=float(gain_n[:n].mean()) if n else math.nan,
-        low=low,
-        high=high,
-        margin=margin,
-        alpha=alpha,
-    )
-
-
-def _test_once(gain_n: np.ndarray, total: int, margin: float, alpha: float) -> Decision:
-    """Return the verdict of the ordinary confidence interval over all images.
-
-    The verdict is None if the interval is inconclusive, or if there are too few images, in which
-    case the bounds are NaN. `equivalent` needs a margin above 0.
-    """
-    gain = estimate_mean(gain_n, confidence=1 - alpha, within=(-1, 1))
-    low, high = gain.low, gain.high
-    if has_too_few_samples(gain, 1 - alpha):
-        low = high = math.nan
-    verdict = VERDICTS.get(locate_interval(low, high, margin))
-    if verdict == "equivalent" and not margin:
-        verdict = None
-    return Decision(
-        verdict=verdict,
-        n=total,
+        verdict=None if verdict == "equivalent" and not margin else verdict,
+        n=total if is_last else gain.n,
         total=total,
         difference=gain.mean,
-        low=low,
-        high=high,
+        low=gain.low,
+        high=gain.high,
         margin=margin,
         alpha=alpha,
-        once=True,
+        once=is_last,
     )

@@ -11,7 +11,8 @@ from ...analysis.statistics.intervals import Estimate, estimate_mean
 from ...analysis.statistics.score_array import ScoreArray
 from ...core.system.counts import format_count, join_words
 from .measurements import Measurements
-from .race import GAIN_RANGE, Comparison, list_worthwhile_methods
+from ...analysis.statistics.sequential import GAIN_RANGE
+from .race import Comparison, list_worthwhile_methods
 
 HEADS = ("method", "forward passes per image", "quality", "behind first choice", "images", "")
 VERDICT_TEXTS = {"better": "worth its cost", "open": "undecided", "no better": "not worth its cost"}

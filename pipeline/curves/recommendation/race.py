@@ -6,7 +6,7 @@ After each round, a comparison looks at the confidence interval of the mean pair
 - "no better": The interval lies below the margin.
 - "open": More images are needed. If this remains so after the last round, the cheaper method wins.
 
-The intervals are widened so that the error rate holds for all rounds together.
+Each round is a look of the sequential test that `until=decided` uses too.
 """
 
 import math
@@ -14,11 +14,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-from ...analysis.statistics.intervals import Estimate, has_too_few_samples, locate_interval
+from ...analysis.statistics.intervals import Estimate, locate_interval
+from ...analysis.statistics.sequential import estimate_advantage
 from ...analysis.statistics.score_array import ScoreArray
 
 Standing = Literal["better", "no better", "open"]
-GAIN_RANGE = (-1, 1)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -54,7 +54,7 @@ class Race:
     rounds: int
     settled: dict[tuple[str, str], Comparison] = field(default_factory=dict)
 
-    def compare_methods(self, qualities: ScoreArray[str]) -> list[Comparison]:
+    def compare_methods(self, qualities: ScoreArray[str], *, is_last: bool = True) -> list[Comparison]:
         """Compare each method with the best cheaper method, for one round.
 
         Conclusive comparisons are stored in `settled`, and later rounds return them unchanged.
@@ -62,7 +62,7 @@ class Race:
         best = self.names[0]
         comparisons = []
         for name in self.names[1:]:
-            comparison = self.settled.get((name, best)) or self._compare_pair(name, best, qualities)
+            comparison = self.settled.get((name, best)) or self._compare_pair(name, best, qualities, is_last=is_last)
             comparisons.append(comparison)
             if comparison.verdict != "open":
                 self.settled[name, best] = comparison
@@ -70,19 +70,17 @@ class Race:
                 best = name
         return comparisons
 
-    def _compare_pair(self, method: str, against: str, qualities: ScoreArray[str]) -> Comparison:
-        """Test one pair of methods, with a Bonferroni correction for the number of rounds.
-
-        The module's docstring defines the verdicts. With too few images, the verdict is "open".
-        """
-        confidence = 1 - self.alpha / self.rounds
-        gain = qualities.contrast(method, against, confidence=confidence, within=GAIN_RANGE)
+    def _compare_pair(
+        self, method: str, against: str, qualities: ScoreArray[str], *, is_last: bool
+    ) -> Comparison:
+        """Test one pair of methods. With too few images, the verdict is "open"."""
+        gain_n, _ = qualities.subtract(method, against)
+        gain = estimate_advantage(gain_n, self.alpha, n_looks=self.rounds, is_last=is_last)
         verdict: Standing = "open"
-        if not has_too_few_samples(gain, 1 - self.alpha):
-            if locate_interval(gain.low, gain.high) == "above" and gain.mean > self.margin:
-                verdict = "better"
-            elif locate_interval(gain.low, gain.high, self.margin, floor=-math.inf) == "within":
-                verdict = "no better"
+        if locate_interval(gain.low, gain.high) == "above" and gain.mean > self.margin:
+            verdict = "better"
+        elif locate_interval(gain.low, gain.high, self.margin, floor=-math.inf) == "within":
+            verdict = "no better"
         return Comparison(method=method, against=against, verdict=verdict, gain=gain)
 
 

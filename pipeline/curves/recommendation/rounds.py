@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
+from ...analysis.statistics.sequential import list_look_strides
 from ...core.storage import RowScope, RunDir
 from ...core.storage.provenance import ComponentSettings
 from ...core.system.failures import format_failure_summary
@@ -19,8 +20,6 @@ from .candidates import Candidates
 from .measurements import RESULT_COLUMNS, collect_measurements
 from .race import Race, list_undecided_methods
 
-MIN_FIRST_ROUND_IMAGES = 8
-"""Each further round doubles the total number of images."""
 
 
 def choose_curve_masking(settings: Mapping[str, Any]) -> ComponentSettings:
@@ -73,14 +72,14 @@ def find_recommendation(
     objectives = ("insertion", "deletion") if objective == "both" else (objective,)
     candidates = Candidates.from_settings(settings, objectives)
     n_images = sum(1 for _ in build_dataset(settings).index())
-    n_rounds = 1 if thorough else max(1, (n_images // MIN_FIRST_ROUND_IMAGES).bit_length())
-    race = Race(names=candidates.names, margin=margin, alpha=1 - confidence, rounds=n_rounds)
+    strides = [1] if thorough else list_look_strides(n_images)
+    race = Race(names=candidates.names, margin=margin, alpha=1 - confidence, rounds=len(strides))
     scope = RowScope()
     refused = dict(candidates.refused)
     undecided_methods = list(candidates.names)
     fingerprints: dict[str, str] = {}
-    for remaining_rounds in reversed(range(n_rounds)):
-        outcome = _evaluate_round(settings, session, undecided_methods, 2**remaining_rounds)
+    for stride in strides:
+        outcome = _evaluate_round(settings, session, undecided_methods, stride)
         refused |= _find_failing_methods(settings["out"], outcome)
         names = [name for name in candidates.names if name not in refused]
         have_all_failed = refused.keys() >= set(undecided_methods)
@@ -93,7 +92,7 @@ def find_recommendation(
         rows = scope.open(settings["out"], CURVES).read([*RESULT_COLUMNS])
         measurements = collect_measurements(rows, fingerprints, candidates.signs)
         race.names = measurements.sort_by_cost(ranked)
-        comparisons = race.compare_methods(measurements.quality)
+        comparisons = race.compare_methods(measurements.quality, is_last=stride == 1)
         undecided_methods = list_undecided_methods(comparisons)
         if not undecided_methods:
             break

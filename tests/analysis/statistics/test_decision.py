@@ -1,56 +1,29 @@
-"""Confidence sequences stay valid when checked after every image, and give the right decisions."""
+"""The sequential test keeps its error rate over all its looks, and gives the right decisions."""
 
 import numpy as np
 import pytest
 
-from benchmarks.attribution.sequential_errors import ALPHA, measure_error_rate
-from pixel_quorum.analysis.statistics import confidence_sequence
+from benchmarks.attribution.sequential_errors import ALPHA, POPULATIONS, measure_error_rates
 from pixel_quorum.analysis.statistics.decision import decide_from_gains, shuffle_images
 from pixel_quorum.errors import UsageError
 
 
-def test_repeated_testing_does_not_inflate_the_error_rate():
-    assert measure_error_rate(300, 150, np.random.default_rng(0)) <= ALPHA
+@pytest.mark.parametrize("population", POPULATIONS)
+def test_early_looks_are_seldom_wrong(population):
+    early, _ = measure_error_rates(population, 200, 400, np.random.default_rng(0))
+    assert early <= ALPHA / 2
 
 
-def compute_fixed_sample_size(effect: float, spread: float) -> float:
-    """Return the sample size at which a two-sided 5% test detects the effect with 80% power."""
-    return (1.96 + 0.84) ** 2 * (spread / effect) ** 2
+def test_a_small_difference_with_a_small_spread_needs_few_images():
+    """An ordinary test needs 32 images for 80% power."""
+    gain_Rn = np.random.default_rng(2).normal(0.01, 0.02, (25, 4096))
+    decisions = [decide_from_gains(gain_n, 4096, margin=0, alpha=ALPHA) for gain_n in gain_Rn]
+    assert np.median([decision.n for decision in decisions]) <= 128
 
 
-def measure_stopping_ratio(effect: float, spread: float, runs: int, total: int = 5000) -> float:
-    rng, stopping_times = np.random.default_rng(2), []
-    for _ in range(runs):
-        gain_n = rng.normal(effect, spread, total).clip(-1, 1)
-        values_n = (1 + gain_n[: int(6 * compute_fixed_sample_size(effect, spread)) + 100]) / 2
-        stopping_times.append(
-            confidence_sequence.find_refutation_time(values_n, 0.5, ALPHA) or len(values_n)
-        )
-    return float(np.median(stopping_times)) / compute_fixed_sample_size(effect, spread)
-
-
-@pytest.mark.parametrize(("effect", "spread"), [(0.02, 0.2), (0.05, 0.2), (0.05, 0.3)])
-def test_sequential_test_needs_at_most_twice_the_fixed_sample_size(effect, spread):
-    """This holds for a difference of up to 1.25 times its variance, because bets are bounded."""
-    assert measure_stopping_ratio(effect, spread, runs=25) <= 2
-
-
-def test_bounds_shrink_around_the_true_mean():
-    gain_n = np.random.default_rng(3).uniform(-0.2, 0.4, 2000)
-    widths = []
-    for n in (0, 10, 50, 200, 2000):
-        low, high = confidence_sequence.compute_confidence_sequence(gain_n[:n], ALPHA)
-        assert low < 0.1 < high
-        widths.append(high - low)
-    assert widths == sorted(widths, reverse=True) and widths[0] == 2
-    assert widths[-1] < 0.03
-
-
-def test_block_size_does_not_change_the_refutation_time(monkeypatch):
-    x_n = np.random.default_rng(4).beta(3, 2, 500)
-    expected = confidence_sequence.find_refutation_time(x_n, 0.5, ALPHA)
-    monkeypatch.setattr(confidence_sequence, "BLOCK_SIZE", 7)
-    assert confidence_sequence.find_refutation_time(x_n, 0.5, ALPHA) == expected is not None
+def test_ties_do_not_show_that_two_methods_are_equal_before_the_last_look():
+    assert decide_from_gains(np.zeros(200), 400, margin=0.01, alpha=ALPHA).verdict is None
+    assert decide_from_gains(np.zeros(400), 400, margin=0.01, alpha=ALPHA).verdict == "equivalent"
 
 
 @pytest.mark.parametrize(

@@ -114,7 +114,7 @@ FAST_CASES = [
         "| gradcam | 2 | # | # | # | # |",
         {".N_FORWARDS": 40},
     ),
-    Case("sequential_errors", "1500 images: the truth was refuted in #%", {".N_RUNS": 4}),
+    Case("sequential_errors", "1500 images, outliers: #% wrong, #% before the end", {".N_RUNS": 4}),
     Case(
         "pairs known --games 1",
         "| planted | 9 | 512 | # | # |",

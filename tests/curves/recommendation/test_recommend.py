@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from pixel_quorum.analysis.statistics.decision import decide_from_gains
 from pixel_quorum.analysis.statistics.score_array import ScoreArray
 from pixel_quorum.curves.recommendation.advice import Recommendation
 from pixel_quorum.curves.recommendation.measurements import Measurements, collect_measurements
@@ -58,40 +59,23 @@ def test_each_method_is_compared_with_the_best_cheaper_method() -> None:
 
 
 def test_only_undecided_methods_get_more_images() -> None:
-    race = Race(names=NAMES, margin=0.02, alpha=0.05, rounds=5)
+    race = Race(names=NAMES, margin=0.02, alpha=0.05, rounds=4)
     qualities = draw_qualities(128, (0.3, 0.5, 0.52, 0.8, 0.6))
-    comparisons = race.compare_methods(
-        build_array({name: quality_n[:8] for name, quality_n in qualities.items()})
-    )
+    first_round = {name: quality_n[:16] for name, quality_n in qualities.items()}
+    comparisons = race.compare_methods(build_array(first_round), is_last=False)
     assert list_undecided_methods(comparisons) == ["cam", "shap"], "the others are far apart"
-    undecided = list_undecided_methods(comparisons)
-    for n in (16, 32, 64, 128):
-        measured = {
-            name: quality_n[: n if name in undecided else 8]
-            for name, quality_n in qualities.items()
-        }
-        padded = {
-            name: np.pad(quality_n, (0, 128 - len(quality_n)), constant_values=np.nan)
-            for name, quality_n in measured.items()
-        }
-        comparisons = race.compare_methods(build_array(padded))
-    assert comparisons[1].gain.n > 8 == comparisons[2].gain.n
+    for name in ("random", "fast", "exact"):
+        qualities[name][16:] = np.nan
+    comparisons = race.compare_methods(build_array(qualities))
+    assert comparisons[1].gain.n > 16 == comparisons[2].gain.n
 
 
-def test_equal_methods_win_at_most_at_the_rate_alpha() -> None:
-    """The error rate holds over all rounds together, even with a margin of 0."""
-    n_false_wins = 0
-    for seed in range(400):
-        race = Race(names=NAMES[:2], margin=0.0, alpha=0.05, rounds=5)
-        qualities = draw_qualities(128, (0.5, 0.5), seed)
-        for n in (8, 16, 32, 64, 128):
-            (comparison,) = race.compare_methods(
-                build_array({name: quality_n[:n] for name, quality_n in qualities.items()})
-            )
-            if comparison.verdict != "open":
-                n_false_wins += comparison.verdict == "better"
-                break
-    assert n_false_wins <= 0.05 * 400
+def test_a_round_has_the_interval_of_early_stopping() -> None:
+    qualities = draw_qualities(16, (0.5, 0.55))
+    race = Race(names=NAMES[:2], margin=0.0, alpha=0.05, rounds=4)
+    (comparison,) = race.compare_methods(build_array(qualities), is_last=False)
+    decision = decide_from_gains(qualities["cam"] - qualities["random"], 128, margin=0, alpha=0.05)
+    assert (comparison.gain.low, comparison.gain.high) == (decision.low, decision.high)
 
 
 def test_measurements_average_both_aucs_and_count_a_shared_order_once() -> None:
@@ -148,7 +132,7 @@ def test_recommendation_does_not_depend_on_the_order_of_methods() -> None:
 
 
 def test_intervals_stay_within_the_possible_range() -> None:
-    quality = build_array({"random": [0.02, 0.1], "fast": [0.9, 0.9]})
+    quality = build_array({"random": [0.0] * 5 + [0.9], "fast": [1.0] * 6})
     measurements = Measurements(quality, dict.fromkeys(quality.labels, 1))
     race = Race(names=["random", "fast"], margin=0.02, alpha=0.05, rounds=3)
     comparisons = race.compare_methods(measurements.quality)
