@@ -1,72 +1,102 @@
-"""Estimate the cost of running `pixel-quorum run` with the same settings.
+"""Estimate the cost of `pixel-quorum run` with the same settings, and choose the size of a run.
 
-The command times a few images on this machine and writes no files. For each method it prints the
+The command computes a few images on this machine and writes no files. For each method it prints the
 forward passes, the device hours, the memory that the largest batch needs in addition to the model,
-and the size of the results. A run can need a few passes less, because a point that two curves share
-is evaluated once.
+and the disk space. dataset.limit may exceed the images that you have here.
 
-    pixel-quorum plan experiment=quickstart
+With difference= and a finished pilot run in out, it finds the cheapest numbers of images and of
+curve points that resolve this difference between any two methods, and prints the command.
+
+    pixel-quorum plan photos/ model=resnet50 dataset.limit=50000
+    pixel-quorum run photos/ model=resnet50 dataset.limit=30 out=runs/paper   # the pilot
+    pixel-quorum plan photos/ model=resnet50 difference=0.01 out=runs/paper
 """
 
-from collections.abc import Sequence
+import math
+import random
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from pixel_quorum.core.components.limits import at_least, setting
+from pixel_quorum.core.components.limits import above, at_least, setting
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.system.counts import format_count
-from pixel_quorum.core.system.error_messages import end_sentence
-from pixel_quorum.core.system.failures import format_failure_reasons
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.job_schemas import RunConfig
 
 if TYPE_CHECKING:
-    from pixel_quorum.curves.costs import MethodCost
+    from pixel_quorum.data.shards import Shards
 
-TIMING_BUDGET_S = 30
-"""The time for all measurements. With start-up and model loading, the command takes a minute."""
+TIMING_BUDGET_S = 60
+MAX_TIMED_IMAGES = 30
 
 
 @dataclass
 class PlanConfig(RunConfig):
-    """The settings of `pixel-quorum run`, plus the number of images to time."""
+    """The settings of `pixel-quorum run`, plus those of the plan."""
 
-    timed_images: int = setting(4, at_least(1))
+    timed_images: int | None = setting(None, at_least(1))
+    difference: float | None = setting(None, above(0))
 
 
 @entry_point("plan", PlanConfig, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
-    """Time a few images on this machine, and print the estimated cost of each method."""
+    """Time a few images on this machine, and print the cost of the given or the needed run."""
     from pixel_quorum.core.system.devices import choose_device
     from pixel_quorum.curves.build import build
-    from pixel_quorum.curves.costs import estimate_costs
+    from pixel_quorum.curves.forecast import CurvesForecast
+    from pixel_quorum.curves.planning.costs import estimate_costs
+    from pixel_quorum.curves.planning.pilot import read_own_forwards, read_pilot
+    from pixel_quorum.curves.planning.sizes import list_run_sizes
+    from pixel_quorum.curves.planning.text import PricedRun, format_command, format_sizes
     from pixel_quorum.curves.run import prepare_run
     from pixel_quorum.data.summary import summarize_dataset
+    from pixel_quorum.preflight.mixed_precision import try_mixed_precision
     from pixel_quorum.studies.base.work import load_configured_model
 
     config = read_options(PlanConfig, settings)
     evaluation = prepare_run(settings)
     device = choose_device()
     _print_progress("Loading the model")
-    work = build(evaluation, model=load_configured_model(settings, device))
+    work = build(evaluation, model=load_configured_model(settings, device).with_packed_weights())
     _print_progress("Indexing the dataset")
     print(summarize_dataset(work.data), flush=True)
     refs = list(work.data.index())
+    random.Random(0).shuffle(refs)  # The first images may all have one class.
+    forecast = CurvesForecast(work, work.expected_rows, ())
+    pilot = read_pilot(work, evaluation) if config.difference else None
+    sizes = (
+        list_run_sizes(forecast, pilot, config.difference) if pilot and config.difference else []
+    )
     costs = estimate_costs(
         work,
         refs,
-        timed_images=config.timed_images,
-        seconds=TIMING_BUDGET_S,
+        timed_images=config.timed_images or MAX_TIMED_IMAGES,
+        seconds=math.inf if config.timed_images else TIMING_BUDGET_S,
         report_progress=_print_progress,
     )
-    dataset_name = config.dataset["name"]
-    images = format_count(len(refs), "images")
-    print(f"{dataset_name}: {images}. The times are for one {device} of this machine.")
-    _print_cost_table(costs)
-    _print_disk_space(costs, len(refs))
-    _print_caveats(costs)
-    for line in work.scorings[0].metric_list.describe_gaps():
-        print(line)
+    stored_forwards = read_own_forwards(work, config.out)
+    costs = [cost.with_pilot(stored_forwards.get(cost.method, ())) for cost in costs]
+
+    run = PricedRun(forecast, costs, _count_priced_images(work.data, len(refs)))
+    command = ""
+    if pilot and config.difference:
+        runs = {size: run.resize(size.n_images, size.curve_points) for size in sizes}
+        cheapest = min(runs, key=lambda size: runs[size].hours)
+        print(format_sizes(pilot, config.difference, runs, cheapest), end="\n\n")
+        run, command = runs[cheapest], format_command(cheapest)
+    images = format_count(run.n_images, "images")
+    print(f"{config.dataset['name']}: {images}. The times are for one {device} of this machine.")
+    print(run.format_costs(), flush=True)
+    if settings["engine"]["precision"] == "fp32" and work.model.supports_mixed_precision:
+        print(run.describe_mixed_precision(try_mixed_precision(work)))
+    lines = [] if pilot else [run.describe_curve_points()]
+    lines += [*run.list_caveats(), *work.scorings[0].metric_list.describe_gaps()]
+    n_available = sum(
+        len(own) for _, own in work.data.select_samples_without("limit", "per_class", "slice")
+    )
+    if run.n_images > n_available:
+        lines.append(f"The data set has only {format_count(n_available, 'images')} here.")
+    print(*filter(None, [*lines, command]), sep="\n")
 
 
 def _print_progress(step: str) -> None:
@@ -74,39 +104,10 @@ def _print_progress(step: str) -> None:
     print(f"{step} ...", flush=True)
 
 
-def _print_cost_table(costs: Sequence[MethodCost]) -> None:
-    """Print one line for each method, and a line with the totals."""
-    print(f"{'method':18}   forward passes  device hours peak memory     output")
-    for cost in costs:
-        print(
-            f"{cost.method:18} {cost.forwards:16,} {cost.device_hours:13.3f} "
-            f"{cost.peak_bytes / 1e6:8.0f} MB {cost.bytes / 1e6:7.2f} MB"
-        )
-    total_forwards = sum(cost.forwards for cost in costs)
-    total_hours = sum(cost.device_hours for cost in costs)
-    print(f"{'total':18} {total_forwards:16,} {total_hours:13.3f}")
-
-
-def _print_disk_space(costs: Sequence[MethodCost], n_images: int) -> None:
-    """Print the size of all rows, and of the rows of one image."""
-    n_bytes = sum(cost.bytes for cost in costs)
-    image_kb = n_bytes / n_images / 1e3
-    total = f"{n_bytes / 1e9:,.1f} GB" if n_bytes >= 1e9 else f"{n_bytes / 1e6:.2f} MB"
-    print(f"The rows need about {total} of disk space, or {image_kb:,.1f} kB per image.")
-
-
-def _print_caveats(costs: Sequence[MethodCost]) -> None:
-    """Print a line for each method that ran out of time or that failed on an image."""
-    for cost in costs:
-        if cost.is_extrapolated:
-            print(
-                f"{cost.method} is too slow to time completely, so its time is extrapolated from "
-                "its first passes."
-            )
-        if cost.failures:
-            n_failed = sum(cost.failures.values())
-            reasons = end_sentence(format_failure_reasons(cost.failures))
-            print(f"{cost.method} fails on {n_failed} of the timed images: {reasons}")
+def _count_priced_images(data: Shards, n_found: int) -> int:
+    """Return `dataset.limit` even if fewer images are here, unless other settings choose fewer."""
+    is_narrowed = data.slice or data.per_class or data.keys is not None
+    return n_found if is_narrowed else data.limit or n_found
 
 
 if __name__ == "__main__":

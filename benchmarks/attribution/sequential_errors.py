@@ -1,6 +1,6 @@
 """Measure how often the sequential test calls one of two equally good methods better.
 
-python -m benchmarks.attribution.sequential_errors
+python -m benchmarks.sequential_errors
 """
 
 from collections.abc import Callable

@@ -42,13 +42,17 @@ class CurvesForecast:
                 divided[passes.masking] += n_forwards
         return divided
 
-    def describe_saving(self) -> str:
-        """Say how many passes `curve_points` would save, or return "" for a small saving."""
+    def with_curve_points(self, points: int | None) -> CurvesForecast:
+        """Return the forecast if the setting `curve_points` sampled all curves that are whole."""
         results = {}
         for key, result in self.work.results.items():
-            metric = apply_curve_points(result.scoring.metric, SUGGESTED_POINTS)
+            metric = apply_curve_points(result.scoring.metric, points)
             results[key] = result._replace(scoring=replace(result.scoring, metric=metric))
-        cheaper = count_forwards(results, self.work.n_players, self.requested, self.known)
+        return replace(self, work=replace(self.work, results=results))
+
+    def describe_saving(self) -> str:
+        """Say how many passes `curve_points` would save, or return "" for a small saving."""
+        cheaper = self.with_curve_points(SUGGESTED_POINTS).forwards
         saving = 1 - cheaper.total() / self.forwards.total()
         if saving < MIN_SUGGESTED_SAVING:
             return ""

@@ -1,15 +1,15 @@
 """Count the forward passes that the rows of one image need. Every forecast starts from this."""
 
 from collections import Counter
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import NamedTuple
 
-from ..attribution.methods import HeatMap
-from ..attribution.methods.base import count_usual_forwards
+from ..attribution.methods import HeatMap, Method
+from ..attribution.methods.base import MethodTraits, count_usual_forwards
 from ..attribution.metrics.protocol import MetricTraits
 from ..inference.masking import Masking
 from ..inference.masking.zero import Zero
-from ..studies.base.work import RequestedRows
+from ..studies.base.work import RequestedRows, Row
 from .scoring import ScoredMethod
 
 SHARED = "(end points)"
@@ -21,6 +21,14 @@ class Passes(NamedTuple):
 
     method: str
     masking: Masking
+
+
+def count_own_forwards(method: Method, rows: Iterable[Row]) -> int:
+    """Return the passes that a method has spent on one image, given its rows under any metrics."""
+    by_objective = {row["objective"]: row["evaluations"] for row in rows if row["status"] == "ok"}
+    if method.searches or MethodTraits(method).has_separate_orders:
+        return sum(by_objective.values())
+    return max(by_objective.values(), default=0)
 
 
 def count_forwards(

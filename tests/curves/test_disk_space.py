@@ -5,8 +5,8 @@ import torch
 
 from pixel_quorum.attribution.methods import Attribution
 from pixel_quorum.core.storage import parts
-from pixel_quorum.curves.costs import estimate_stored_bytes
 from pixel_quorum.curves.explainer import encode_attribution
+from pixel_quorum.curves.planning.costs import estimate_stored_bytes
 from pixel_quorum.curves.rows import SCHEMA
 
 

@@ -8,7 +8,7 @@ import pytest
 from pixel_quorum.attribution.methods.random import Random
 from pixel_quorum.attribution.metrics.pixel_steps import PixelSteps
 from pixel_quorum.curves import announcer
-from pixel_quorum.curves.costs import estimate_costs
+from pixel_quorum.curves.planning.costs import estimate_costs
 from pixel_quorum.data.shards import Shards
 from pixel_quorum.inference.engine import device
 from pixel_quorum.inference.game import pass_sample
@@ -93,4 +93,4 @@ def test_a_plan_times_a_curve_under_the_masking_of_its_metric(small_model, demo_
     data = Shards(name="demo", shards=demo_shards)
     work = build_curves_work(small_model, methods={"chance": Random()}, metric=metric)
     _, cost = estimate_costs(replace(work, data=data), list(data.index())[:1], timed_images=1)
-    assert 3600 * cost.device_hours == pytest.approx(9, abs=1.5)
+    assert cost.seconds == pytest.approx(9, abs=1.5)

@@ -27,7 +27,9 @@ def list_look_strides(n_images: int) -> list[int]:
     return [2**n_later for n_later in reversed(range(n_looks))]
 
 
-def estimate_advantage(gain_n: np.ndarray, alpha: float, *, n_looks: int, is_last: bool) -> Estimate:
+def estimate_advantage(
+    gain_n: np.ndarray, alpha: float, *, n_looks: int, is_last: bool
+) -> Estimate:
     """Estimate the mean of some finite advantages at one of the `n_looks` looks.
 
     The bounds are NaN if the images are too few for a conclusion. Before the last look, only those

@@ -9,9 +9,9 @@ from ...analysis.report.document import Document, Output, TableBlock, Text
 from ...analysis.report.tables import Table, format_interval
 from ...analysis.statistics.intervals import Estimate, estimate_mean
 from ...analysis.statistics.score_array import ScoreArray
+from ...analysis.statistics.sequential import GAIN_RANGE
 from ...core.system.counts import format_count, join_words
 from .measurements import Measurements
-from ...analysis.statistics.sequential import GAIN_RANGE
 from .race import Comparison, list_worthwhile_methods
 
 HEADS = ("method", "forward passes per image", "quality", "behind first choice", "images", "")

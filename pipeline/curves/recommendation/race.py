@@ -15,8 +15,8 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from ...analysis.statistics.intervals import Estimate, locate_interval
-from ...analysis.statistics.sequential import estimate_advantage
 from ...analysis.statistics.score_array import ScoreArray
+from ...analysis.statistics.sequential import estimate_advantage
 
 Standing = Literal["better", "no better", "open"]
 
@@ -54,7 +54,9 @@ class Race:
     rounds: int
     settled: dict[tuple[str, str], Comparison] = field(default_factory=dict)
 
-    def compare_methods(self, qualities: ScoreArray[str], *, is_last: bool = True) -> list[Comparison]:
+    def compare_methods(
+        self, qualities: ScoreArray[str], *, is_last: bool = True
+    ) -> list[Comparison]:
         """Compare each method with the best cheaper method, for one round.
 
         Conclusive comparisons are stored in `settled`, and later rounds return them unchanged.
@@ -62,7 +64,9 @@ class Race:
         best = self.names[0]
         comparisons = []
         for name in self.names[1:]:
-            comparison = self.settled.get((name, best)) or self._compare_pair(name, best, qualities, is_last=is_last)
+            comparison = self.settled.get((name, best)) or self._compare_pair(
+                name, best, qualities, is_last=is_last
+            )
             comparisons.append(comparison)
             if comparison.verdict != "open":
                 self.settled[name, best] = comparison

@@ -21,7 +21,6 @@ from .measurements import RESULT_COLUMNS, collect_measurements
 from .race import Race, list_undecided_methods
 
 
-
 def choose_curve_masking(settings: Mapping[str, Any]) -> ComponentSettings:
     """Choose a masking for scoring the curves that no search method has optimised against.
 

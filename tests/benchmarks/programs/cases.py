@@ -99,6 +99,7 @@ FAST_CASES = [
         "moxi_fast, insertion | 20 of 3 | # ±#",
     ),
     Case("stored_coverage $whole_run --samples 4", "| regions | deletion | #"),
+    Case("planned_power $whole_run --samples 2", "pilots of 100: 80% promised, #% resolved"),
     Case("group_errors --datasets 1", "1000 groups of 50, hits: #%"),
     Case("misplaced_boxes $imagenette/boxes.csv", "exchanged axes | # | # | #", {".N_DRAWS": 1}),
     Case(
