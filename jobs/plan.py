@@ -78,10 +78,13 @@ def main(settings: dict[str, Any]) -> None:
     costs = [cost.with_pilot(stored_forwards.get(cost.method, ())) for cost in costs]
 
     run = PricedRun(forecast, costs, _count_priced_images(work.data, len(refs)))
+    selections = work.data.select_samples_without("limit", "per_class", "slice")
+    n_available = sum(len(positions) for _, positions in selections)
     command = ""
     if pilot and config.difference:
         runs = {size: run.resize(size.n_images, size.curve_points) for size in sizes}
-        cheapest = min(runs, key=lambda size: runs[size].hours)
+        possible = [size for size in sizes if size.n_images <= n_available] or sizes
+        cheapest = min(possible, key=lambda size: runs[size].hours)
         print(format_sizes(pilot, config.difference, runs, cheapest), end="\n\n")
         run, command = runs[cheapest], format_command(cheapest)
     images = format_count(run.n_images, "images")
@@ -91,9 +94,6 @@ def main(settings: dict[str, Any]) -> None:
         print(run.describe_mixed_precision(try_mixed_precision(work)))
     lines = [] if pilot else [run.describe_curve_points()]
     lines += [*run.list_caveats(), *work.scorings[0].metric_list.describe_gaps()]
-    n_available = sum(
-        len(own) for _, own in work.data.select_samples_without("limit", "per_class", "slice")
-    )
     if run.n_images > n_available:
         lines.append(f"The data set has only {format_count(n_available, 'images')} here.")
     print(*filter(None, [*lines, command]), sep="\n")

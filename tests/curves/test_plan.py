@@ -90,7 +90,7 @@ def test_the_planned_sizes_follow_from_the_spread_of_whole_and_of_sampled_curves
     )
     assert list(sizes) == ["as piloted", "8", "4"] and sizes["as piloted"] < sizes["4"]
 
-    chosen = re.search(r"^(as piloted|\d+) .*cheapest", output, re.MULTILINE)[1]
+    chosen = re.search(r"^(as piloted|\d+) .*chosen", output, re.MULTILINE)[1]
     program, job, *words = shlex.split(output.splitlines()[-1])
     assert (program, job) == ("pixel-quorum", "run") and f"dataset.limit={sizes[chosen]}" in words
     assert (f"curve_points={chosen}" in words) == (chosen != "as piloted")

@@ -158,6 +158,9 @@ def _build_index_entry(entry: GalleryEntry, chunk_number: int, position: int) ->
     label = classes.get("label")
     items = [item for view in entry.views for item in view.items]
     answer_titles = dict.fromkeys(view.answer["title"] for view in entry.views if view.answer)
+    is_right = None if label is None else label == classes.get("predicted")
+    # Another class than the prediction, such as the runner-up, does not show a mistake by itself.
+    may_be_mistake = is_right is False or bool(answer_titles)
     return {
         "id": f"{entry.dataset}/{entry.shard}/{entry.key}",
         "key": entry.key,
@@ -168,8 +171,8 @@ def _build_index_entry(entry: GalleryEntry, chunk_number: int, position: int) ->
         "predicted": classes.get("predicted", ""),
         "label": label or "",
         "said": "; ".join(answer_titles),
-        "right": None if label is None else label == classes.get("predicted"),
-        "mistaken": any(view.mistaken for view in entry.views),
+        "right": is_right,
+        "mistaken": may_be_mistake and any(view.mistaken for view in entry.views),
         "cured": any((item.get("region") or {}).get("cured") for item in items),
         "scores": entry.scores,
         "titles": list(dict.fromkeys(item["title"] for item in items)),

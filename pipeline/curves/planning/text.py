@@ -124,7 +124,7 @@ def format_sizes(
         "curve points       images  device hours  hardest comparison",
     ]
     for size, run in runs.items():
-        mark = " (cheapest)" if size == cheapest else ""
+        mark = " (chosen)" if size == cheapest else ""
         lines.append(
             f"{size.curve_points or 'as piloted':<12} {size.n_images:12,} {run.hours:13.3f}  "
             f"{size.comparison}{mark}"
