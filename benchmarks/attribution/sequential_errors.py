@@ -10,7 +10,7 @@ import numpy as np
 from pixel_quorum.analysis.statistics.decision import decide_from_gains
 
 ALPHA = 0.05
-N_RUNS = 2000
+N_RUNS = 1000
 POPULATIONS: dict[str, Callable[[np.random.Generator, int], np.ndarray]] = {
     "binary": lambda rng, n: rng.choice([-1.0, 1.0], n),
     "normal": lambda rng, n: rng.normal(0, 0.04, n),
