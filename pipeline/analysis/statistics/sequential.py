@@ -6,7 +6,7 @@ rate alpha, so that it agrees with the report. All earlier looks together get on
 (Haybittle, Br. J. Radiol. 1971; Peto et al., Br. J. Cancer 1976).
 
 A test that holds for any distribution from -1 to 1 needs about 5 / d images for a difference d,
-however small the spread is. For real AUCs, that is several times as many.
+however small the spread is. For real AUCs, that is about twice as many.
 """
 
 import math
