@@ -142,9 +142,7 @@ class Explainer:
             if shared.orders is None:
                 try:
                     game = games.get(self.masking) or (yield from session.open_game(self.masking))
-                    shared.orders = yield from self._run_method(
-                        session, game, method, shared.singles, shared.store
-                    )
+                    shared.orders = yield from self._run_method(session, game, method, shared)
                 except Exception as error:
                     shared.orders = error
             if isinstance(shared.orders, Exception):
@@ -195,12 +193,7 @@ class Explainer:
         )
 
     def _run_method(
-        self,
-        session: ImageSession,
-        game: Game,
-        method: Method,
-        singles: SinglePlayerValues,
-        store: HeatmapStore | None,
+        self, session: ImageSession, game: Game, method: Method, shared: MethodResults
     ) -> EngineCoroutine[dict[Objective, OrderResult]]:
         """Run a method, and return its order for each of its objectives with the cost."""
         prior_forwards = self.prior.most_forwards(1) if self.prior else 0
@@ -209,10 +202,11 @@ class Explainer:
             heat_HW, cost = session.prior_heatmap
             ranked = self.prior.rank_by_heatmap(heat_HW, session.regions_HW, prior_forwards)
             explanation = use_for_all_objectives(ranked, method.objectives)
-        elif store is not None and MethodTraits(method).can_keep_heatmap:
-            explanation, cost = yield from store.explain(session, game, method)
+        elif shared.store is not None and MethodTraits(method).can_keep_heatmap:
+            explanation, cost = yield from shared.store.explain(session, game, method)
         else:
-            observe = singles.observe if MethodTraits(method).has_interactions else None
+            singles = shared.singles if MethodTraits(method).has_interactions else None
+            observe = singles.observe if singles else None
             explanation, cost = yield from session.play(method.explain(game), self.masking, observe)
         orders = {}
         for objective, attribution in explanation.items():
