@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, is_dataclass, replace
 from functools import cached_property
 from itertools import groupby
 from operator import itemgetter
-from typing import Any, ClassVar, NamedTuple, Self
+from typing import Any, ClassVar, NamedTuple, Self, cast
 
 import torch
 from torch import Tensor
@@ -42,6 +42,7 @@ from ..data.content import (
     add_inputs,
 )
 from ..inference.answers import attach_question, request_question
+from ..inference.answers.base import AnswerTarget
 from ..inference.engine import Engine, Task
 from ..inference.game import Game, Objective
 from ..inference.game.session import EngineCoroutine, ImageSession
@@ -220,7 +221,7 @@ class CurvesWork(Work):
         # image. From then on, the model acts as a classifier whose class "yes" is explained.
         try:
             question = yield from request_question(
-                self.answer, image.view.image_CHW, image.sample, self.target
+                self.answer, image.view.image_CHW, image.sample, self.answer_target
             )
         except Exception as error:
             return self._fail_rows(image, requested, error)
@@ -486,6 +487,11 @@ class CurvesWork(Work):
     def prior(self) -> Any:
         """The heatmap method from which the players are derived, or None for ordinary players."""
         return PlayersTraits(self.players).prior
+
+    @property
+    def answer_target(self) -> AnswerTarget:
+        """The target of an `answer`, for which a rank has been refused."""
+        return cast(AnswerTarget, self.target)
 
     @property
     def search_masking(self) -> Masking | None:

@@ -205,7 +205,9 @@ def _choose_questions(
         return dict.fromkeys(range(len(images)))
     questions, failures = {}, Counter[str]()
     for number, image in enumerate(images):
-        asking = request_question(work.answer, image.view.image_CHW, image.sample, work.target)
+        asking = request_question(
+            work.answer, image.view.image_CHW, image.sample, work.answer_target
+        )
         try:
             (questions[number],) = Engine(work.model).run([asking], in_flight=1)
         except Exception as error:

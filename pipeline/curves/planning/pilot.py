@@ -19,6 +19,7 @@ from ...studies.base import AggregationOptions
 from ...studies.base.work import Row
 from ..analysis.aggregate import aggregate_tables
 from ..analysis.columns import ColumnBuilder
+from ..evaluation import Evaluation
 from ..forward_counts import count_own_forwards
 from ..rows import CURVES
 from ..work import CurvesWork
@@ -72,7 +73,7 @@ def read_pilot(work: CurvesWork, settings: Settings) -> ColumnBuilder:
     keys_by_shard = {shard: pa.array(sorted(own)) for shard, own in keys.items()}
     entries = build_request(work, settings, ()).scope.entries
     scope = RowScope(tuple(replace(entry, keys_by_shard=keys_by_shard) for entry in entries))
-    options = AggregationOptions(plugins=settings["plugins"])
+    options = AggregationOptions(plugins=Evaluation.read(settings).plugins)
     return aggregate_tables(scope.open(out, CURVES), options).builder
 
 
