@@ -1,6 +1,6 @@
 """Measure the passes, the time, the memory and the storage that each method needs for one image.
 
-Each method really computes some images, in waves that double while its time lasts. A search thus
+Each method really computes some images, as many together as its time allows. A search thus
 takes the passes that it takes in a run. A method that is too slow for even one image is priced by
 the forecast of its passes.
 """
@@ -251,11 +251,12 @@ def _rehearse(
     started_at = time.monotonic()
     if not rehearsal.run_wave(images[:1], started_at + first_image_s):
         return
+    searches = rehearsal.work.methods[rehearsal.method].searches
     while (n_done := len(rehearsal.rows_by_image)) < len(images):
-        n_images = n_done + 1
+        n_images = len(images) - n_done  # Only many images together fill the batches of a search.
         if math.isfinite(budget_s):
-            if n_done >= ENOUGH_STEADY_IMAGES and len(set(_list_own_forwards(rehearsal))) == 1:
-                return
+            if not searches and len(set(_list_own_forwards(rehearsal))) == 1:
+                n_images = min(n_images, ENOUGH_STEADY_IMAGES - n_done)
             used_s = max(time.monotonic() - started_at, 1e-9)
             n_images = min(n_images, int((budget_s - used_s) / used_s * n_done))
         if n_images < 1:

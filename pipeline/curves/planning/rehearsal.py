@@ -88,10 +88,9 @@ class Rehearsal:
 
     @property
     def seconds(self) -> float:
-        """The mean time of an image. The first wave warms up the device, and counts only alone."""
-        waves = self.waves[1:] or self.waves
-        n_forwards = max(1, sum(wave.forwards for wave in waves))
-        return self.forwards * sum(wave.seconds for wave in waves) / n_forwards
+        """The mean time of an image. The largest wave has the batches most like those of a run."""
+        wave = max(reversed(self.waves), key=lambda wave: wave.n_images)
+        return self.forwards * wave.seconds / max(1, wave.forwards)
 
     @property
     def heatmap_bytes(self) -> float:
