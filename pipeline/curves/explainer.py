@@ -36,6 +36,7 @@ from ..inference.players import Players, decode_heatmap, encode_heatmap
 from ..inference.players.protocol import PlayersTraits
 from ..models import Model
 from ..studies.base.work import Row
+from .kept_heatmaps import HeatmapStore
 from .other_images import ImageExplainer
 from .rows import NEEDED_COLUMNS, ORDER_COLUMNS, get_method_order
 
@@ -69,10 +70,12 @@ class MethodResults:
     """What is known about one method on one image, so that a further metric repeats none of it.
 
     Attributes:
+        store: The heatmaps that the run keeps for this method, if it keeps any.
         orders: The method's result or its error, once it has run.
         interactions: The `INTERACTION_COLUMNS` of each order that has them.
     """
 
+    store: HeatmapStore | None = None
     orders: dict[Objective, OrderResult] | Exception | None = None
     singles: SinglePlayerValues | None = None
     interactions: dict[Objective, Row] = field(default_factory=dict)
@@ -139,9 +142,7 @@ class Explainer:
             if shared.orders is None:
                 try:
                     game = games.get(self.masking) or (yield from session.open_game(self.masking))
-                    shared.orders = yield from self._run_method(
-                        session, game, method, shared.singles
-                    )
+                    shared.orders = yield from self._run_method(session, game, method, shared)
                 except Exception as error:
                     shared.orders = error
             if isinstance(shared.orders, Exception):
@@ -192,7 +193,7 @@ class Explainer:
         )
 
     def _run_method(
-        self, session: ImageSession, game: Game, method: Method, singles: SinglePlayerValues
+        self, session: ImageSession, game: Game, method: Method, shared: MethodResults
     ) -> EngineCoroutine[dict[Objective, OrderResult]]:
         """Run a method, and return its order for each of its objectives with the cost."""
         prior_forwards = self.prior.most_forwards(1) if self.prior else 0
@@ -201,8 +202,11 @@ class Explainer:
             heat_HW, cost = session.prior_heatmap
             ranked = self.prior.rank_by_heatmap(heat_HW, session.regions_HW, prior_forwards)
             explanation = use_for_all_objectives(ranked, method.objectives)
+        elif shared.store is not None and MethodTraits(method).can_keep_heatmap:
+            explanation, cost = yield from shared.store.explain(session, game, method)
         else:
-            observe = singles.observe if MethodTraits(method).has_interactions else None
+            singles = shared.singles if MethodTraits(method).has_interactions else None
+            observe = singles.observe if singles else None
             explanation, cost = yield from session.play(method.explain(game), self.masking, observe)
         orders = {}
         for objective, attribution in explanation.items():

@@ -11,14 +11,13 @@ The steps that need the model are coroutines. They never call the model themselv
 requests to the engine, which batches the requests of many images and sends the outputs back.
 """
 
-from collections import defaultdict
 from collections.abc import Container, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, is_dataclass, replace
+from dataclasses import dataclass, field, is_dataclass, replace
 from functools import cached_property
 from itertools import groupby
 from operator import itemgetter
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple, Self, cast
 
 import torch
 from torch import Tensor
@@ -33,7 +32,7 @@ from ..attribution.metrics.protocol import MetricTraits
 from ..core.components.options import Settings
 from ..core.components.plugin_errors import is_plugin
 from ..core.components.user_code import UserFunction
-from ..core.storage import RowKind
+from ..core.storage import RowKind, RunDir
 from ..data import Sample, SampleRef
 from ..data.annotations.box_settings import BOX_READER_VERSION
 from ..data.content import (
@@ -44,6 +43,7 @@ from ..data.content import (
     hash_image_file,
 )
 from ..inference.answers import attach_question, request_question
+from ..inference.answers.base import AnswerTarget
 from ..inference.engine import Engine, Task
 from ..inference.game import Game, Objective
 from ..inference.game.session import EngineCoroutine, ImageSession
@@ -71,6 +71,7 @@ from .explainer import (
 )
 from .forward_counts import count_forwards
 from .heatmap_inputs import HeatmapInputs
+from .kept_heatmaps import HeatmapStore, open_heatmap_stores
 from .metric_inputs import describe_metric_inputs
 from .rows import CURVES
 from .scoring import ScoredMethod, Scoring
@@ -104,6 +105,9 @@ class CurvesWork(Work):
     Attributes:
         masking: Hides players while a method searches for its order.
         results: The method and the scoring of each result, by the keys of `fingerprints`.
+        heatmap_fingerprints: The identity of each method's heatmaps, whatever the players, the
+            masking and the metric are.
+        heatmap_stores: The kept heatmaps of each method. Trials of the user's code have none.
     """
 
     kind: ClassVar[RowKind] = CURVES
@@ -112,6 +116,8 @@ class CurvesWork(Work):
     masking: Masking
     methods: Mapping[str, Method]
     results: Mapping[str, ScoredMethod]
+    heatmap_fingerprints: Mapping[str, str] = field(default_factory=dict)
+    heatmap_stores: Mapping[str, HeatmapStore] = field(default_factory=dict)
 
     # The steps for one image, in the order in which they run.
 
@@ -216,7 +222,7 @@ class CurvesWork(Work):
         # image. From then on, the model acts as a classifier whose class "yes" is explained.
         try:
             question = yield from request_question(
-                self.answer, image.view.image_CHW, image.sample, self.target
+                self.answer, image.view.image_CHW, image.sample, self.answer_target
             )
         except Exception as error:
             return self._fail_rows(image, requested, error)
@@ -237,7 +243,7 @@ class CurvesWork(Work):
             return self._fail_rows(image, requested, error, **image_columns)
 
         games: dict[Masking, Game] = {}
-        explanations = defaultdict[str, MethodResults](MethodResults)
+        explanations = {name: MethodResults(self.heatmap_stores.get(name)) for name in self.methods}
         rows: list[Row] = []
         for scoring, row_ids in self._group_by_scoring(requested):
             try:
@@ -351,7 +357,7 @@ class CurvesWork(Work):
         requested_class = None
         label_error = None
         try:
-            requested_class = self.get_requested_class(sample)
+            requested_class = yield from self.find_requested_class(sample, session.view.image_CHW)
         except ValueError as error:
             label_error = error  # It is raised below, after the prediction has been stored.
         session.label_classes = sample.known_classes if self.model.is_multi_label else ()
@@ -429,6 +435,7 @@ class CurvesWork(Work):
                     result,
                     name=scoring.name_rows(name),
                     method=name,
+                    heatmap_fingerprint=self.heatmap_fingerprints.get(name, ""),
                     metric=scoring.metric_list.name,
                     masking=scoring.columns.get("curve_masking", ""),
                     reading_stamp=self._stamp_reading(*stamps, has_draws=bool(scoring.draws)),
@@ -440,6 +447,18 @@ class CurvesWork(Work):
                 )
             )
         return results
+
+    def with_kept_heatmaps(self, run: RunDir) -> Self:
+        """Return a work that reuses the expensive heatmaps in a directory, and adds new ones."""
+        results, has_answer = self.list_results(), self.answer is not None
+        stores = open_heatmap_stores(run, results, self.target, has_answer=has_answer)
+        return replace(self, heatmap_stores=stores)
+
+    def list_results_with_heatmap(self, image_key: str) -> list[str]:
+        """Return the keys of the results whose method has kept a heatmap of an image."""
+        stores = self.heatmap_stores.items()
+        names = [name for name, store in stores if store.has_image(image_key)]
+        return [key for key, result in self.results.items() if result.method in names]
 
     def _describe_reading(self) -> list[object]:
         """Return the class names, and the stamps of any files of the players and the methods."""
@@ -469,6 +488,11 @@ class CurvesWork(Work):
     def prior(self) -> Any:
         """The heatmap method from which the players are derived, or None for ordinary players."""
         return PlayersTraits(self.players).prior
+
+    @property
+    def answer_target(self) -> AnswerTarget:
+        """The target of an `answer`, for which a rank has been refused."""
+        return cast(AnswerTarget, self.target)
 
     @property
     def search_masking(self) -> Masking | None:

@@ -99,6 +99,7 @@ FAST_CASES = [
         "moxi_fast, insertion | 20 of 3 | # ±#",
     ),
     Case("stored_coverage $whole_run --samples 4", "| regions | deletion | #"),
+    Case("planned_power $whole_run --samples 2", "pilots of 100: 80% promised, #% resolved"),
     Case("group_errors --datasets 1", "1000 groups of 50, hits: #%"),
     Case("misplaced_boxes $imagenette/boxes.csv", "exchanged axes | # | # | #", {".N_DRAWS": 1}),
     Case(
@@ -114,7 +115,7 @@ FAST_CASES = [
         "| gradcam | 2 | # | # | # | # |",
         {".N_FORWARDS": 40},
     ),
-    Case("sequential_errors", "1500 images: the truth was refuted in #%", {".N_RUNS": 4}),
+    Case("sequential_errors", "1500 images, outliers: #% wrong, #% before the end", {".N_RUNS": 4}),
     Case(
         "pairs known --games 1",
         "| planted | 9 | 512 | # | # |",
