@@ -70,6 +70,20 @@ def test_the_value_is_the_estimate_from_shared_points_of_the_whole_curve(outputs
         assert (few["stride"], few["flip"]) == (stride, None)
 
 
+def test_an_estimate_of_whole_curves_has_their_interval(outputs):
+    """A search knows its whole curve, so its estimates are its AUCs."""
+    few, whole = (
+        [
+            row[bound]
+            for row in pq.read_table(f"{out}/summary.parquet").to_pylist()
+            if (row["method"], row["metric"], row["subset"]) == ("moxi_fast", "regions", "all")
+            for bound in ("value_low", "value_high")
+        ]
+        for out in ("few", "whole")
+    )
+    assert len(few) == 4 and np.clip(few, 0, 1) == pytest.approx(whole, abs=1e-5)
+
+
 def test_every_output_calls_the_result_an_estimate(outputs):
     files = ("tables/results.tex", "tables/results.md", "report/index.html")
     for text in (outputs["few"], *(Path("few", name).read_text() for name in files)):

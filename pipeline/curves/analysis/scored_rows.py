@@ -19,7 +19,11 @@ from ...analysis.statistics.score_array import ScoreArray
 from ...analysis.statistics.stored_rows import StoredRows
 from ...analysis.statistics.value_ranges import get_value_range
 from ...attribution.methods.base import MethodTraits, list_searched_maskings
-from ...attribution.metrics.direction import get_direction_sign, is_most_important_first
+from ...attribution.metrics.direction import (
+    ESTIMATE_PREFIX,
+    get_direction_sign,
+    is_most_important_first,
+)
 from ...studies.base.titles import LABEL_HEADINGS, GroupKey
 from .row_settings import RowSettings
 from .seed_pools import PooledSeeds
@@ -150,6 +154,11 @@ class RowGroup:
     def get_value_range(self, quantity: str = "value") -> Range:
         """Return the bounds of a column of its rows."""
         return get_value_range(self.measure, quantity, self.settings.metric.own_measures)
+
+    def get_mean_range(self, quantity: str) -> Range:
+        """Return the bounds of a column's true mean, which single estimates may exceed."""
+        measure = self.measure.removeprefix(ESTIMATE_PREFIX)
+        return get_value_range(measure, quantity, self.settings.metric.own_measures)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -238,7 +238,7 @@ class GroupSummarizer:
         for column in columns:
             values_n = self._columns[column][row_n]
             within = (
-                UNIT_RANGE if column in UNIT_RANGE_COLUMNS else groups[0].get_value_range(column)
+                UNIT_RANGE if column in UNIT_RANGE_COLUMNS else groups[0].get_mean_range(column)
             )
             if column in PARTIAL_COLUMNS:
                 defined = np.flatnonzero(np.isfinite(values_n))

@@ -86,9 +86,8 @@ def test_all_comparisons_agree_on_significance():
         value_nM[:, 0] += 0.6 * DIFFERENCE_SCALE
         claims = collect_claims(value_nM)
         del claims["nightly"]  # This test is one-sided.
-        # These two make no allowance for outliers, so they may find more.
-        assert claims.pop("decide") == claims["compare"] >= claims["best"], (run, claims)
-        del claims["compare"]
+        # This test makes no allowance for outliers, so it may find more.
+        assert claims.pop("compare") >= claims["best"], (run, claims)
         assert len(set(claims.values())) == 1, (run, claims)
         n_significant += claims["best"]
     assert 50 < n_significant < 150
