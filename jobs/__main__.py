@@ -22,6 +22,7 @@ Main commands
   run           Compare attribution methods on WebDataset tars or a folder. Run it again to resume.
   show          Plot the orders, curves and interactions of one image.
   recommend     Find the best attribution method for a model, using as few images as possible.
+  undesirable   Find the pixels that lower the probability of a class (F-TC and F-NTC).
   audit         Say how good a model is, where it fails and why, and write a report.
   repair        Remove shortcuts by refitting the last layer, and measure what that costs.
   reevaluate    Check a new checkpoint for regressions against a baseline.

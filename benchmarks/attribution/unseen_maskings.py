@@ -12,11 +12,7 @@ only the rows that are missing. It uses a GPU if there is one, always in fp32.
 LIME and ShapBPT get the 350 forward passes that `moxi_robust` may take for 49 patches. That number
 includes the search's curves and own values, whereas the curves of these rivals are free.
 
-`--methods` takes presets, `shap_bpt`, and the import paths of classes. This adds the search of
-release 0.6.0:
-
-    git show 3525cdf3:pipeline/attribution/methods/robust.py > pipeline/attribution/methods/old.py
-    python -m benchmarks.unseen_maskings --methods pixel_quorum.attribution.methods.old.Robust
+`--methods` takes presets, `shap_bpt`, and the import paths of classes.
 """
 
 from dataclasses import dataclass, replace

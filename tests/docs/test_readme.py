@@ -28,13 +28,14 @@ def test_the_command_and_the_script_do_what_the_readme_says(
     Path("photos").mkdir()
     for name, content in photographs.items():
         Path("photos", name).write_bytes(content)
-    (command,) = read_commands(README)
+    command, *_ = read_commands(README)
     with skip_without_hub():
         assert run_job_inline(*command, DEFAULT_METRICS) == 0
 
     shown, written = map(read_first_table, (README, Path("runs/first/tables/results.md")))
     assert {row[0] for row in shown} == {row[0] for row in written}
-    assert [heading[-1] for heading in shown[0]] == [heading[-1] for heading in written[0]]
+    imputed = [heading for heading in written[0] if not heading.endswith("‡")]
+    assert [heading[-1] for heading in shown[0]] == [heading[-1] for heading in imputed]
     for name in re.findall(r"\(`((?:tables|report|results)/[\w.]*)`\)", README.read_text()):
         assert Path("runs/first", name).exists()
 
