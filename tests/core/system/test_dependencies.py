@@ -32,7 +32,7 @@ CHECKED_ELSEWHERE = {
     "pipeline/data/archives/streams.py": {"aiohttp"},
     "pipeline/api/display.py": {"IPython"},  # It runs only inside a notebook.
     "pipeline/data/decoding/images.py": {"pillow_heif"},
-    "pipeline/curves/export/sinks.py": {"zarr"},
+    "pipeline/curves/export/zarr_groups.py": {"zarr"},
     "jobs/reproductions/digits/reader.py": {"tokenizers"},  # transformers requires it.
 }
 """Imports that are reached only after another module has checked that the package is there."""
