@@ -59,5 +59,7 @@ def test_a_run_explains_the_runner_up_of_each_image(tmp_path, capsys):
 def test_explain_ranks_the_classes_of_unclipped_tensors():
     images_BCHW = torch.tensor([[2.0, 2.5, 2.2], [2.5, 2.2, 2.0]]).view(2, 3, 1, 1)
     images_BCHW = images_BCHW + torch.linspace(-0.5, 0.5, 16).expand(2, 3, 16, 16)
-    result = explain(build_network(), images_BCHW, ["rank2", "rank3"], "saliency", grid=2)
+    result = explain(
+        build_network(), images_BCHW, ["rank2", "rank3"], "saliency", grid=2, output="softmax"
+    )
     assert list(result.target) == [2, 2] and list(result.prediction) == [1, 0]
