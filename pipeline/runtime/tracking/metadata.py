@@ -53,8 +53,16 @@ def sanitize_name(kind: str, name: str) -> str:
 
     `kind` is a key of `NAME_RULES`. A valid name is unchanged. In any other name, rejected
     characters become "_", the length is limited, and a hash of the original name is appended.
+    In a key, the hash follows the affected part, so that a mean and its bounds keep one prefix.
     """
-    name = KEY_SEPARATORS.sub("_", hide_links(name)) if kind == "key" else hide_links(name)
+    name = hide_links(name)
+    if kind == "key":
+        parts = KEY_SEPARATORS.sub("_", name).split("/")
+        name = "/".join(_replace_rejected(kind, part) for part in parts)
+    return _replace_rejected(kind, name)
+
+
+def _replace_rejected(kind: str, name: str) -> str:
     rejected_pattern, max_length = NAME_RULES[kind]
     if len(name) <= max_length and not re.search(rejected_pattern, name):
         return name
