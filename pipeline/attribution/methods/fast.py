@@ -291,6 +291,7 @@ class FastSubmodular(Component):
 
     searches = True
     has_interactions = True
+    has_separate_orders = False
     score: Submodular
     # good (aims at the AUC of exact search) | exact (greedy search)
     quality: Literal["good", "exact"] = "good"

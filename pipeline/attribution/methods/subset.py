@@ -37,6 +37,7 @@ class Subset(Component):
     component_id: ClassVar[str] = "pipeline.methods.subset.Subset"
 
     searches = True
+    has_separate_orders = False
     score: Score
     search: Search
     # full (rank all players) | flip (stop when the prediction reaches the score's goal) | budget

@@ -72,7 +72,7 @@ def _has_one_map(method: Method | None) -> bool:
     if method is None or isinstance(method, BanzhafPairs | Pairwise):
         return False
     traits = MethodTraits(method)
-    if traits.searches or traits.has_separate_orders:
+    if traits.has_separate_orders or (traits.searches and traits.has_separate_orders is None):
         return False
     is_declared = traits.has_separate_orders is False or traits.has_pooled_heatmap is True
     return (is_declared or not is_plugin(method)) and len(method.objectives) > 1
