@@ -223,7 +223,7 @@ def test_plan_and_run_compose_same_experiment_settings():
     overrides = ["experiment=moxi_fig4", "engine.precision=bf16"]
     settings = run.main.settings(overrides)
     assert settings["target"] == "label"
-    assert plan.main.settings(overrides) == settings | {"timed_images": 4}
+    assert plan.main.settings(overrides) == settings | {"timed_images": None, "difference": None}
 
 
 @pytest.mark.parametrize("command", JOBS, ids=lambda c: c.name)

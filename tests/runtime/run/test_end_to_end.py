@@ -43,7 +43,7 @@ CONTRACT_COLUMNS = (
     "heat judge measure value order_model order_weights "
     "answer box prompt reply phrase span region ranking_precision own_value stride "
     "correct counts smoothed mosaic_cell mosaic_shards mosaic_keys mosaic_heat "
-    "method_order pixel_steps confidence needed_as_group needed_one_by_one metric"
+    "method_order pixel_steps confidence needed_as_group needed_one_by_one metric image_hash"
 ).split()
 
 

@@ -290,16 +290,16 @@ def test_a_corrected_annotation_file_changes_the_answer():
     assert means[0] < 0.5 and means[1] == pytest.approx(1)
 
 
-def test_rows_of_removed_images_do_not_fail_a_verification():
+def test_rows_of_removed_images_fail_a_verification_only_until_the_next_run():
     data = Collection("tars")
     compute(data)
     del data.photos["p2"]  # It is the only photo of its tar.
     del data.photos["p3"]
     data.write()
-    for _ in range(2):  # Before and after a run has seen the change.
+    for state in ("unreachable", "stale"):
         check = verify_run(RunDir("kept", CURVES))
         counts = {name: tally.count for name, tally in check.get_tallies().items() if tally.count}
-        assert counts == {"stale": 8}
+        assert counts == {state: 8}
         compute(data)
 
 
@@ -307,7 +307,7 @@ def test_rows_artifact_excludes_files_of_other_commands(monkeypatch):
     data = Collection("list")
     compute(data, "model.kwargs.num_classes=5")
     earlier = set(RunDir("kept", CURVES).list_parts())
-    tracker = MagicMock()
+    tracker = MagicMock(run_id="tracked")
     monkeypatch.setattr(
         "pixel_quorum.runtime.tracking.evaluation_run.open_tracker", lambda *_: tracker
     )
