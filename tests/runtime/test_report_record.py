@@ -50,8 +50,11 @@ def test_a_report_is_kept_until_its_files_images_or_settings_change(
 
 
 def test_a_repeated_command_retries_failed_tracking(writes_report, monkeypatch):
-    monkeypatch.setattr("pixel_quorum.runtime.tracking.evaluation_run.open_tracker", Mock())
-    open_tracker = Mock(side_effect=[OSError("The disk is full."), Mock()])
+    monkeypatch.setattr(
+        "pixel_quorum.runtime.tracking.evaluation_run.open_tracker",
+        Mock(return_value=Mock(run_id="rows")),
+    )
+    open_tracker = Mock(side_effect=[OSError("The disk is full."), Mock(run_id="report")])
     monkeypatch.setattr("pixel_quorum.runtime.tracking.summaries.open_tracker", open_tracker)
     assert [writes_report("tracking=offline") for _ in range(3)] == [True, True, False]
 

@@ -33,7 +33,7 @@ def _iter_image_lists(run: RunDir) -> Iterator[tuple[str, bytes]]:
 
 def _iter_code_files(run: RunDir) -> Iterator[tuple[str, bytes]]:
     """Yield each function as the file that commands read and as source files, and each module."""
-    settings = run.list_settings()
+    settings = [stored.command_settings for stored in run.read_stored_settings()]
     names = {node["snapshot"]: node["name"] for _, node in iter_function_settings(settings)}
     for digest, function_name in names.items():
         snapshot = read_snapshot(digest, [run])

@@ -119,6 +119,7 @@ COMMAND_READERS = (
     *RAW_READERS,
     "pipeline/studies/base/description.py",
     # These repeat a stored command, or look for the rows or the files that it would need.
+    "pipeline/curves/export/code.py",
     *("pipeline/reevaluation/baseline_settings.py", "pipeline/reevaluation/locations.py"),
     *("pipeline/reevaluation/comparison.py", "pipeline/runtime/run/reuse/inspection.py"),
     "pipeline/runtime/verification/expectations.py",
