@@ -10,7 +10,10 @@ from ...errors import UsageError
 
 
 def get_cache_directory(kind: str = "index") -> Path:
-    """Return a directory in `$PIXEL_QUORUM_CACHE` or the user's cache, which may not exist yet."""
+    """Return the subfolder `kind` of Pixel Quorum's cache, which may not exist yet.
+
+    The cache is `$PIXEL_QUORUM_CACHE`, or else lies in the user's cache directory.
+    """
     if configured := os.environ.get("PIXEL_QUORUM_CACHE"):
         return Path(configured) / kind
     user_cache = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"

@@ -116,7 +116,10 @@ class MapIndex:
             )
 
     def list_folders(self) -> list[Row]:
-        """List each distinct `shard`, `fingerprint` and `objective` with a `path_min`."""
+        """List one exported file for each shard, result and objective, which shows their folder.
+
+        A row has `shard`, `fingerprint`, `objective`, and the file's path as `path_min`.
+        """
         columns = ["shard", "fingerprint", "objective"]
         return [
             row

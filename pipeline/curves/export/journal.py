@@ -25,7 +25,7 @@ class ShardProgress(NamedTuple):
 
 
 class Journal:
-    """The journal of the shard that is being written."""
+    """Records a shard's planned and finished files, so that an export can resume after a kill."""
 
     def __init__(self, destination: Storage):
         self._destination = destination

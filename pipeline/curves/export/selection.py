@@ -68,7 +68,7 @@ class RowSelection:
         return is_requested and fingerprint not in self.hidden_fingerprints
 
     def name_own_folders(self) -> dict[tuple[str, str | None], str]:
-        """Return the name of each requested folder, by each of its fingerprints and objectives."""
+        """Map each (fingerprint, objective) that this export writes to the name of its folder."""
         return {
             (fingerprint, folder.objective): folder.name
             for (fingerprint, _), folder in self.folders.items()

@@ -87,7 +87,7 @@ class Sink(ABC):
         delete_files(self._destination, paths)
 
     def discard(self, paths: Collection[str]) -> None:
-        """Delete the files that were claimed, but not finished."""
+        """Delete the files that an interrupted export had planned, but did not finish."""
         remove_temporary_files(self._destination, set(map(posixpath.dirname, paths)))
         delete_files(self._destination, find_existing(self._destination, paths))
 

@@ -52,7 +52,7 @@ class ZarrSink(Sink):
         return planned
 
     def select_present(self, entries: Sequence[IndexEntry]) -> list[IndexEntry]:
-        """Return the entries whose slots still hold their images. Earlier shards may take them."""
+        """Return the index entries whose array positions no other image has since overwritten."""
         entries_by_path = defaultdict[str, list[IndexEntry]](list)
         for entry in super().select_present(entries):
             entries_by_path[entry.path].append(entry)

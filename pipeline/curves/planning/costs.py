@@ -114,7 +114,10 @@ class MethodCost:
         )
 
     def estimate_mixed_seconds(self, speedup: float) -> float:
-        """Return the time in mixed precision, which leaves gradients and functions in fp32."""
+        """Estimate the seconds if mixed precision makes passes `speedup` times as fast.
+
+        A method that needs gradients stays in fp32, so its own time does not shrink.
+        """
         unchanged_s = self.own_seconds if self.uses_gradients else 0.0
         return unchanged_s + (self.seconds - unchanged_s) / speedup
 

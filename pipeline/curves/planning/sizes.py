@@ -98,7 +98,7 @@ def _iter_pair_sizes(
 
 
 def _add_noise(gap: Estimate, variance: float) -> Estimate:
-    """Add an error that is symmetric, and independent between the images."""
+    """Widen a mean difference's standard error for zero-mean noise of `variance` per image."""
     error = math.sqrt(gap.error**2 + variance / gap.n)
     skewness = gap.skewness * (gap.error / error) ** 3 if error else 0.0
     return replace(gap, error=error, skewness=skewness)

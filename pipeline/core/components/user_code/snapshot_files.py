@@ -48,7 +48,7 @@ def write_private_snapshot(snapshot: Snapshot, owner: str) -> None:
 
 
 def read_snapshot(digest: str, directories: Sequence[Directory]) -> Snapshot:
-    """Read the snapshot to which a run directory refers, or else a copy. No code is run."""
+    """Load a user's stored function from the private cache or `<out>/code`, without running it."""
     with translate_errors(
         f"The stored function {digest} of {directories[0].out} cannot be read",
         "Repeat the command or the call that names the function, which keeps the finished rows. "
