@@ -16,6 +16,8 @@ from torch import nn
 import pixel_quorum
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.curves.rows import CURVES
+from pixel_quorum.data.decoding.images import read_sample_image
+from pixel_quorum.data.samples import Sample
 from pixel_quorum.errors import UsageError
 from pixel_quorum.models.untrained_head import has_initial_weights
 from tests.preflight.test_label_check import COLOURS, COMMAND, draw, save_photos, save_weights
@@ -66,6 +68,15 @@ def test_transparent_pixels_are_a_question(choice):
     (clear, _) = run(*words, f"dataset.transparency={choice}")
     is_same = max(clear["probability"]) == pytest.approx(max(opaque["probability"]))
     assert is_same == (choice == "ignore")
+
+
+def test_a_window_applies_when_transparency_is_ignored():
+    Image.new("RGBA", (2, 2), (75, 75, 75, 0)).save("clear.png")
+    encoded = Path("clear.png").read_bytes()
+    sample = Sample(
+        shard="s", key="k", encoded=encoded, label=None, window=(100, 100), ignores_alpha=True
+    )
+    assert read_sample_image(sample, 3) == pytest.approx(np.full((2, 2, 3), 0.25))
 
 
 @pytest.mark.parametrize("n_outputs", [3, 4])

@@ -38,7 +38,10 @@ _decoding_budget = PixelBudget(MAX_PIXELS)
 def read_sample_image(sample: Sample, channels: int) -> Image.Image | np.ndarray:
     """Call `read_image` with the sample's own settings."""
     if sample.ignores_alpha and channels in _GREY_OR_RGB and has_transparent_pixels(sample.encoded):
-        return _load_pixels(open_image(sample.encoded), sample.exif).convert("RGBA").convert("RGB")
+        image = _load_pixels(open_image(sample.encoded), sample.exif).convert("RGBA").convert("RGB")
+        if sample.window is None:
+            return image
+        return _decode_to_unit_range(image, channels, exif=False, window=sample.window)
     return read_image(sample.encoded, channels=channels, exif=sample.exif, window=sample.window)
 
 
