@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any
 
 from pixel_quorum.core.components.limits import at_least, inside, setting
 from pixel_quorum.core.components.metric_settings import check_single_metric
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point, record_command
 from pixel_quorum.runtime.config.job_schemas import CurvesConfig
@@ -26,7 +25,7 @@ if TYPE_CHECKING:
     from pixel_quorum.runtime.run.outcome import Outcome
 
 
-@dataclass
+@dataclass(frozen=True)
 class AnswersConfig(CurvesConfig):
     """The settings of an evaluation, plus those of the images and networks.
 
@@ -43,7 +42,7 @@ class AnswersConfig(CurvesConfig):
 
 
 @entry_point("answers", AnswersConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: AnswersConfig, settings: dict[str, Any]) -> None:
     """Generate, train and evaluate whatever is missing, and print the hit rates.
 
     An answer is the model output that is explained, such as a detected box or a mask.
@@ -61,7 +60,6 @@ def main(settings: dict[str, Any]) -> None:
     from .reproductions.setsum.digits import load_digit_splits
 
     check_single_metric(settings)
-    config = read_options(AnswersConfig, settings)
     for kind in config.explained:
         if kind not in NETWORKS:
             raise UsageError(

@@ -53,7 +53,7 @@ from pixel_quorum.runtime.config.schema import (
 from pixel_quorum.runtime.sweep import Sweep
 
 
-@dataclass
+@dataclass(frozen=True)
 class EvidenceConfig:
     """The definition of evidence, and its control. conf/audit.yaml describes each setting."""
 
@@ -67,7 +67,7 @@ class EvidenceConfig:
     images: int | None = setting(None, at_least(1))
 
 
-@dataclass
+@dataclass(frozen=True)
 class AuditFindingsConfig(FindingsOptions):
     """The search for error slices and shortcuts. conf/audit.yaml describes it."""
 
@@ -75,14 +75,14 @@ class AuditFindingsConfig(FindingsOptions):
     budget: int | str = setting(AUTO_BUDGET, BUDGET)
 
 
-@dataclass
+@dataclass(frozen=True)
 class AuditEngineConfig(EngineConfig):
     """The engine of an audit, whose search for evidence may use a fast copy of the model."""
 
     ranking: str | None = setting("auto", one_of("auto", "fp32", "int8", "bf16", "fp16"))
 
 
-@dataclass
+@dataclass(frozen=True)
 class AuditConfig:
     """The settings of this job. conf/audit.yaml describes them."""
 

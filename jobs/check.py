@@ -22,7 +22,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, cast
 
 from pixel_quorum.core.components.limits import at_least, setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.history import list_optional_methods
@@ -32,7 +31,7 @@ if TYPE_CHECKING:
     from pixel_quorum.curves.work import CurvesWork
 
 
-@dataclass
+@dataclass(frozen=True)
 class CheckConfig(RunConfig):
     """The settings of `pixel-quorum run`, plus the number of images to check."""
 
@@ -40,7 +39,7 @@ class CheckConfig(RunConfig):
 
 
 @entry_point("check", CheckConfig, positional_setting="dataset")
-def main(settings: dict[str, Any]) -> None:
+def main(config: CheckConfig, settings: dict[str, Any]) -> None:
     """Load the model and the dataset, run the checks, and print the report."""
     from pixel_quorum.core.components import build_component, build_from_settings
     from pixel_quorum.core.system.devices import choose_device
@@ -59,7 +58,6 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.studies.base.statement import state_work
     from pixel_quorum.studies.base.work import build_methods, match_dataset
 
-    config = read_options(CheckConfig, settings)
     gaps, measured, refusal, needs_labels = {}, {}, None, True
     with RunSession("curves", StopSignal(), record=lambda *_: None) as session:
         model = session.model.load(settings, choose_device())

@@ -8,12 +8,11 @@ No row is lost if the command is interrupted. Run it again to finish.
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from omegaconf import MISSING
 
 from pixel_quorum.core.components.limits import at_least, setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import LockConfig
@@ -22,7 +21,7 @@ if TYPE_CHECKING:
     from pixel_quorum.core.storage import RunDir
 
 
-@dataclass
+@dataclass(frozen=True)
 class CompactConfig:
     """The settings of `compact`. conf/compact.yaml describes each setting."""
 
@@ -33,7 +32,7 @@ class CompactConfig:
 
 
 @entry_point("compact", CompactConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: CompactConfig) -> None:
     """Compact every table of a run directory under its lock, and print a line for each table."""
     from pixel_quorum.core.storage import RunDir, Storage
     from pixel_quorum.core.storage.requests import withdraw_open_requests
@@ -41,7 +40,6 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.runtime.run.reuse.lock import Lock
     from pixel_quorum.studies.base import load_row_kinds
 
-    config = read_options(CompactConfig, settings)
     runs = [RunDir(config.out, kind) for kind in load_row_kinds()]
     if not any(run.list_parts() or run.list_names("staging", run.kind.folder) for run in runs):
         raise UsageError(

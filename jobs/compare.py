@@ -25,13 +25,12 @@ from pixel_quorum.core.components.limits import (
     one_of,
     setting,
 )
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.system.exit_statuses import REJECTED_STATUS
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
 
 
-@dataclass
+@dataclass(frozen=True)
 class FailIfConfig:
     """Thresholds for every game, method and objective. `conf/compare.yaml` explains each field."""
 
@@ -46,7 +45,7 @@ class FailIfConfig:
     change: float | None = setting(None, at_least(0))
 
 
-@dataclass
+@dataclass(frozen=True)
 class CompareConfig:
     """The settings of `pixel-quorum compare`. `conf/compare.yaml` explains each field."""
 
@@ -65,7 +64,7 @@ class CompareConfig:
 
 
 @entry_point("compare", CompareConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: CompareConfig) -> None:
     """Compare two runs, write the files and the report, and print the agreement table.
 
     The exit status is 3 if a threshold of `fail_if` is exceeded.
@@ -84,7 +83,6 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.curves.comparison.reused_heatmaps import find_reused_heatmaps
     from pixel_quorum.curves.rows import CURVES
 
-    config = read_options(CompareConfig, settings)
     run = open_rows(config.out, CURVES, config.rows)
     against_run = open_rows(config.against, CURVES, config.rows)
     check_one_split(run)

@@ -14,12 +14,10 @@ to take a stamp for an eight.
 
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
 
 from omegaconf import MISSING
 
 from pixel_quorum.core.components.limits import at_least, one_of, setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY
 
@@ -28,7 +26,7 @@ EXAMPLE_INPUT_SIZE = (3, 112, 112)
 """Half of the model's usual side length, which makes the example four times faster."""
 
 
-@dataclass
+@dataclass(frozen=True)
 class DemoConfig:
     """The settings of `demo`. conf/demo.yaml describes each setting."""
 
@@ -39,9 +37,8 @@ class DemoConfig:
 
 
 @entry_point("demo", DemoConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: DemoConfig) -> None:
     """Write the missing files of the example, and the figure if it is requested."""
-    config = read_options(DemoConfig, settings)
     if config.example == "digits":
         _write_digits(Path(config.out))
     else:

@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any
 from omegaconf import MISSING
 
 from pixel_quorum.core.components.limits import above, at_least, inside, setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
 
@@ -24,7 +23,7 @@ if TYPE_CHECKING:
     from torch import Tensor
 
 
-@dataclass
+@dataclass(frozen=True)
 class HeadTrainingConfig:
     """The settings of the head's training. conf/evidential.yaml describes them."""
 
@@ -35,7 +34,7 @@ class HeadTrainingConfig:
     annealing: int | None = setting(None, at_least(1))
 
 
-@dataclass
+@dataclass(frozen=True)
 class EvidentialConfig:
     """The settings of this job. conf/evidential.yaml describes them."""
 
@@ -49,7 +48,7 @@ class EvidentialConfig:
 
 
 @entry_point("evidential", EvidentialConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: EvidentialConfig, settings: dict[str, Any]) -> None:
     """Extract the features, train the head, write it and print how well it does."""
     from pixel_quorum.core.storage import write_output
     from pixel_quorum.core.system.devices import choose_device
@@ -61,7 +60,6 @@ def main(settings: dict[str, Any]) -> None:
     from .training.evidential import HeadTraining, split_train_test
     from .training.features import extract_labelled_features
 
-    config = read_options(EvidentialConfig, settings)
     out = Path(config.out)
     if out.suffix != ".safetensors":
         raise UsageError(f"out={out}: The output must be the path of a .safetensors file.")

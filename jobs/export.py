@@ -19,7 +19,6 @@ from typing import Any
 from omegaconf import MISSING
 
 from pixel_quorum.core.components.limits import ROW_CHOICES, at_least, one_of, setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.system.counts import format_count
 from pixel_quorum.curves.export_options import FORMATS, SIZES, TABLE_KINDS, ExportOptions
 from pixel_quorum.errors import RunError
@@ -30,7 +29,7 @@ ALL_FORMATS = dict.fromkeys(name for formats in FORMATS.values() for name in for
 NOUNS = {"mask": "masks", "masked": "masked images", "steps": "steps", "pairs": "pairs"}
 
 
-@dataclass
+@dataclass(frozen=True)
 class ExportConfig:
     """The settings of `pixel-quorum export`. `conf/export.yaml` explains each field."""
 
@@ -49,9 +48,8 @@ class ExportConfig:
 
 
 @entry_point("export", ExportConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: ExportConfig) -> None:
     """Export the maps or the table, and print their number, size and destination."""
-    config = read_options(ExportConfig, settings)
     ExportOptions.resolve(config.what, config.format, config.size, config.top)
 
     from pixel_quorum.core.system.progress_bars import show_progress

@@ -15,13 +15,12 @@ from statistics import fmean
 from typing import Any
 
 from pixel_quorum.core.components.metric_settings import check_single_metric
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.runtime.config import entry_point, record_command
 from pixel_quorum.runtime.config.job_schemas import RunConfig
 
 
 @entry_point("fig5", RunConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: RunConfig, settings: dict[str, Any]) -> None:
     """Pack pairs of images side by side, compute their missing rows and print the results.
 
     Failed rows are reported, but do not change the exit status.
@@ -36,7 +35,6 @@ def main(settings: dict[str, Any]) -> None:
     from .reproductions.composites import Composites
 
     check_single_metric(settings)
-    config = read_options(RunConfig, settings)
     shard_directory = Storage(str(Path(config.dataset["shards"]).parent))
     plan = plan_packing(Composites(), name="composite", samples_per_shard=28)
     # The source is stored with the shards and compared later, so its wording must not change.

@@ -37,7 +37,7 @@ N_GRID_IMAGES = 4
 """The number of images in a grid, unless the user names them."""
 
 
-@dataclass
+@dataclass(frozen=True)
 class FiguresConfig:
     """The settings of `pixel-quorum figures`. conf/figures.yaml explains each of them."""
 
@@ -56,7 +56,7 @@ class FiguresConfig:
 
 
 @entry_point("figures", FiguresConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: FiguresConfig) -> None:
     """Draw the requested quantities that the run has curves of, and print the path of each file.
 
     Scripts read that list of paths, so the notes on the figures go to the standard error.
@@ -68,7 +68,6 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.core.storage import Storage, open_rows
     from pixel_quorum.curves.rows import CURVES
 
-    config = read_options(FiguresConfig, settings)
     check_choices("quantities", config.quantities, paper.Y_LABELS)
     check_choices("formats", config.formats, figures.METADATA_WITHOUT_DATE)
     run = Storage(config.out)

@@ -21,13 +21,12 @@ from omegaconf import MISSING
 
 from pixel_quorum.audits.findings.options import FindingsOptions
 from pixel_quorum.core.components.limits import one_of, setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY
 
 
-@dataclass
+@dataclass(frozen=True)
 class FindingsConfig(FindingsOptions):
     """The settings of this job. conf/findings.yaml describes them."""
 
@@ -39,7 +38,7 @@ class FindingsConfig(FindingsOptions):
 
 
 @entry_point("findings", FindingsConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: FindingsConfig) -> None:
     """Search a run for shortcuts of the model, print the findings and optionally export them."""
     from pixel_quorum.audits.findings.rows import EVIDENCE
     from pixel_quorum.audits.findings.search.steps import (
@@ -59,7 +58,6 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.runtime.run.stopping import listen_for_stop
     from pixel_quorum.studies.base import AggregationOptions
 
-    config = read_options(FindingsConfig, settings)
     run_settings = _read_run_settings(config.out, config.method)
     run_settings |= {"out": config.out, "retry": config.retry, "plugins": config.plugins}
     # Nothing is recorded, so that config.yaml and command.txt still describe the evaluation.

@@ -20,7 +20,6 @@ from omegaconf import MISSING
 
 from pixel_quorum.core.components import build_component
 from pixel_quorum.core.components.limits import above, at_least, setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.system.counts import format_count
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY
@@ -29,7 +28,7 @@ MAX_LISTED_FILES = 5
 """The number of skipped or unreadable files that are printed by name."""
 
 
-@dataclass
+@dataclass(frozen=True)
 class PackConfig:
     """The settings of `pack`. conf/pack.yaml describes each setting."""
 
@@ -45,7 +44,7 @@ class PackConfig:
 
 
 @entry_point("pack", PackConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: PackConfig) -> None:
     """Inspect all images, write the tars that are missing, and print a summary."""
     from pixel_quorum.core.storage import Storage
     from pixel_quorum.core.system.progress_bars import show_progress
@@ -55,7 +54,6 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.data.packing.given_boxes import ReaderWithBoxes
     from pixel_quorum.data.summary import summarize_packing
 
-    config = read_options(PackConfig, settings)
     reader = build_component(config.source, "source", config.plugins)
     if (boxes := config.dataset.get("boxes")) and boxes != "none":
         convention = BoxConvention(

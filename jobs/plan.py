@@ -18,7 +18,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from pixel_quorum.core.components.limits import above, at_least, setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.system.counts import format_count
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.job_schemas import RunConfig
@@ -30,7 +29,7 @@ TIMING_BUDGET_S = 60
 MAX_TIMED_IMAGES = 30
 
 
-@dataclass
+@dataclass(frozen=True)
 class PlanConfig(RunConfig):
     """The settings of `pixel-quorum run`, plus those of the plan."""
 
@@ -39,7 +38,7 @@ class PlanConfig(RunConfig):
 
 
 @entry_point("plan", PlanConfig, positional_setting="dataset")
-def main(settings: dict[str, Any]) -> None:
+def main(config: PlanConfig, settings: dict[str, Any]) -> None:
     """Time a few images on this machine, and print the cost of the given or the needed run."""
     from pixel_quorum.core.system.devices import choose_device
     from pixel_quorum.curves.build import build
@@ -53,7 +52,6 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.preflight.mixed_precision import try_mixed_precision
     from pixel_quorum.studies.base.work import load_configured_model
 
-    config = read_options(PlanConfig, settings)
     evaluation = prepare_run(settings)
     device = choose_device()
     _print_progress("Loading the model")
@@ -90,7 +88,7 @@ def main(settings: dict[str, Any]) -> None:
     images = format_count(run.n_images, "images")
     print(f"{config.dataset['name']}: {images}. The times are for one {device} of this machine.")
     print(run.format_costs(), flush=True)
-    if settings["engine"]["precision"] == "fp32" and work.model.supports_mixed_precision:
+    if config.engine.precision == "fp32" and work.model.supports_mixed_precision:
         print(run.describe_mixed_precision(try_mixed_precision(work)))
     lines = [] if pilot else [run.describe_curve_points()]
     lines += [*run.list_caveats(), *work.scorings[0].metric_list.describe_gaps()]

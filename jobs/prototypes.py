@@ -19,12 +19,11 @@ from typing import Any
 
 from omegaconf import MISSING
 
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
 
 
-@dataclass
+@dataclass(frozen=True)
 class PrototypesConfig:
     """The settings of this job. conf/prototypes.yaml describes them."""
 
@@ -38,7 +37,7 @@ class PrototypesConfig:
 
 
 @entry_point("prototypes", PrototypesConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: PrototypesConfig, settings: dict[str, Any]) -> None:
     """Embed every labelled image, and write the prototypes to a file."""
     import safetensors.torch
 
@@ -56,7 +55,6 @@ def main(settings: dict[str, Any]) -> None:
     from .training.features import extract_labelled_features
     from .training.prototypes import compute_prototypes, train_prototypes
 
-    config = read_options(PrototypesConfig, settings)
     dual_encoder = build_model_loader(settings)
     if not isinstance(dual_encoder, DualEncoder):
         raise UsageError("model: Only a dual encoder has prototypes. Use model=dual_encoder.")
@@ -66,7 +64,7 @@ def main(settings: dict[str, Any]) -> None:
     device = choose_device()
     set_float32_precision(device)
     embedder = dual_encoder.embedder(device, plugins=config.plugins)
-    embedder.sources.update(choose_release(embedder.sources, settings["model"]["preprocessing"]))
+    embedder.sources.update(choose_release(embedder.sources, config.model["preprocessing"]))
     keys = [] if dual_encoder.weights == "random" else embedder.list_unstated_keys()
     if question := ask_for_missing(embedder, keys):
         raise UsageError(question)  # The file would record the guess as a fact.

@@ -8,12 +8,10 @@ with `pixel-quorum run`. If you run it again, it computes only the missing resul
 """
 
 from dataclasses import dataclass
-from typing import Any
 
 from omegaconf import MISSING
 
 from pixel_quorum.core.components.limits import at_least, setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY
 
@@ -22,7 +20,7 @@ from . import run
 MODEL = "mobilenetv3_small_100"
 
 
-@dataclass
+@dataclass(frozen=True)
 class QuickstartConfig:
     """The settings of `pixel-quorum quickstart`. `conf/quickstart.yaml` describes each of them."""
 
@@ -31,13 +29,12 @@ class QuickstartConfig:
 
 
 @entry_point("quickstart", QuickstartConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: QuickstartConfig) -> None:
     """Write the missing tars, and run the job `run` on them in this process."""
     from pixel_quorum.core.storage import Storage
     from pixel_quorum.data.packers.demo import Photographs
     from pixel_quorum.data.packing import pack_shards, plan_packing
 
-    config = read_options(QuickstartConfig, settings)
     folder = f"{config.out}/photographs"
     plan = plan_packing(Photographs(), name="photographs", samples_per_shard=3)
     pack_shards(

@@ -19,7 +19,6 @@ from typing import Any
 
 from pixel_quorum.core.components.limits import between, inside, one_of, setting
 from pixel_quorum.core.components.metric_settings import check_single_metric
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point, record_command
 from pixel_quorum.runtime.config.job_schemas import CurvesConfig
@@ -30,7 +29,7 @@ RACE_SETTINGS = ("curve_maskings", "objective", "margin", "confidence", "thoroug
 """The settings that this command adds to the settings of an evaluation."""
 
 
-@dataclass
+@dataclass(frozen=True)
 class RecommendConfig(CurvesConfig):
     """The settings of an evaluation and of the comparison. `conf/recommend.yaml` explains them."""
 
@@ -42,7 +41,7 @@ class RecommendConfig(CurvesConfig):
 
 
 @entry_point("recommend", RecommendConfig, positional_setting="dataset")
-def main(settings: dict[str, Any]) -> None:
+def main(config: RecommendConfig, settings: dict[str, Any]) -> None:
     """Compare the methods, print the recommendation and its cost, and save it in `out`.
 
     If too many rows fail, the remaining methods are compared before the `RunError` is raised.
@@ -55,7 +54,6 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.runtime.run.stopping import listen_for_stop
 
     check_single_metric(settings)
-    config = read_options(RecommendConfig, settings)
     if config.dataset.get("slice"):
         raise UsageError(
             "dataset.slice: This command slices the images itself, once for each round. Remove "

@@ -27,7 +27,6 @@ from omegaconf import MISSING
 
 from pixel_quorum.audits.repair.options import RepairOptions
 from pixel_quorum.core.components.limits import between, one_of, setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.system.exit_statuses import REJECTED_STATUS, UNDECIDED_STATUS
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import (
@@ -38,7 +37,7 @@ from pixel_quorum.runtime.config.schema import (
 )
 
 
-@dataclass
+@dataclass(frozen=True)
 class RepairConfig(RepairOptions):
     """The settings of this job. conf/repair.yaml describes them."""
 
@@ -53,7 +52,7 @@ class RepairConfig(RepairOptions):
 
 
 @entry_point("repair", RepairConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: RepairConfig, settings: dict[str, Any]) -> None:
     """Repair the chosen findings, and print, report and track the outcome.
 
     The exit status is 3 if no weights are written, and 4 if they are written only for a trial.
@@ -65,14 +64,12 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.runtime.run.stopping import listen_for_stop
 
     tracking.check_tracker_available(settings)
-    options, field_dataset = read_options(RepairOptions, settings), None
-    if options.field is not None:
-        field_dataset = compose_dataset(options.field)
+    field_dataset = None if config.field is None else compose_dataset(config.field)
     with (
         listen_for_stop(settings) as stop,
         RunSession("repair", stop, record=lambda *_: None, record_scope=False) as session,
     ):
-        result = repair_model(settings, session, options, field_dataset)
+        result = repair_model(settings, session, config, field_dataset)
         report_path = result.write_report()
     details = " ".join(f"{topic.heading}. {topic.text}" for topic in result.topics)
     texts = {"status": result.status, "summary": " ".join(result.summary), "details": details}

@@ -15,7 +15,6 @@ from typing import Any
 from omegaconf import MISSING
 
 from pixel_quorum.core.components.limits import ROW_CHOICES, at_least, one_of, setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
 
@@ -23,7 +22,7 @@ SampleId = tuple[str, str]
 """The shard and the key of a sample."""
 
 
-@dataclass
+@dataclass(frozen=True)
 class SelectConfig:
     """The settings of `select`. conf/select.yaml describes each setting."""
 
@@ -36,14 +35,13 @@ class SelectConfig:
 
 
 @entry_point("select", SelectConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: SelectConfig) -> None:
     """Choose images by the predictions in a run, and write them as a list for `dataset.keys`."""
     from pixel_quorum.core.storage import open_rows, write_output
     from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.data.key_lists import format_key_list
     from pixel_quorum.data.source_changes import check_images
 
-    config = read_options(SelectConfig, settings)
     run = open_rows(config.out, CURVES, config.rows)
     rows = run.read(["dataset", "shard", "key", "label", "prediction", "status"]).to_pylist()
     check_images(run, ((row["dataset"], row["shard"], row["key"]) for row in rows))

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any
 
 from pixel_quorum.core.components.limits import above, at_least, inside, setting
 from pixel_quorum.core.components.metric_settings import check_single_metric
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point, record_command
 from pixel_quorum.runtime.config.job_schemas import CurvesConfig
@@ -28,7 +27,7 @@ if TYPE_CHECKING:
     from pixel_quorum.core.storage import RunDir
 
 
-@dataclass
+@dataclass(frozen=True)
 class CompositesConfig:
     """The settings of the test composites. conf/setsum.yaml describes them."""
 
@@ -36,7 +35,7 @@ class CompositesConfig:
     test_share: float = setting(0.2, inside(0, 1))
 
 
-@dataclass
+@dataclass(frozen=True)
 class ClassifierTrainingConfig:
     """The settings of the classifier's training. conf/setsum.yaml describes them."""
 
@@ -48,7 +47,7 @@ class ClassifierTrainingConfig:
     blanking: bool = True
 
 
-@dataclass
+@dataclass(frozen=True)
 class SetSumConfig(CurvesConfig):
     """The settings of an evaluation, plus those of the data, the training and the intervals."""
 
@@ -60,7 +59,7 @@ class SetSumConfig(CurvesConfig):
 
 
 @entry_point("setsum", SetSumConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: SetSumConfig, settings: dict[str, Any]) -> None:
     """Train, pack and evaluate whatever is missing, then print the table and draw the figure."""
     from pixel_quorum.core.storage import RunDir
     from pixel_quorum.curves.rows import CURVES
@@ -68,7 +67,6 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.runtime.run.session import run_study
 
     check_single_metric(settings)
-    config = read_options(SetSumConfig, settings)
     if config.curve_points:
         raise UsageError("curve_points: This command needs whole curves. Remove the setting.")
     run = RunDir(config.out, CURVES)

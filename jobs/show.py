@@ -15,13 +15,12 @@ from typing import Any
 from omegaconf import MISSING
 
 from pixel_quorum.core.components.limits import ROW_CHOICES, at_least, one_of, setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.system.error_messages import end_sentence
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
 
 
-@dataclass
+@dataclass(frozen=True)
 class ShowConfig:
     """The settings of `pixel-quorum show`. conf/show.yaml explains each of them."""
 
@@ -37,7 +36,7 @@ class ShowConfig:
 
 
 @entry_point("show", ShowConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: ShowConfig) -> None:
     """Draw the figure of one image, and print the path of the file."""
     from pixel_quorum.analysis.report import figures
     from pixel_quorum.analysis.report.file_names import key_to_file_name
@@ -50,7 +49,6 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.data.source_changes import check_images
     from pixel_quorum.studies.base.titles import build_group_names
 
-    config = read_options(ShowConfig, settings)
     extension = PurePosixPath(config.file or "").suffix.lower().lstrip(".") or "png"
     if extension not in figures.METADATA_WITHOUT_DATE:
         formats = ", ".join(f".{name}" for name in figures.METADATA_WITHOUT_DATE)

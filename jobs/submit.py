@@ -28,7 +28,6 @@ from omegaconf import MISSING
 
 from pixel_quorum.core.components import build_component, compute_fingerprint, suggest_names
 from pixel_quorum.core.components.limits import above, one_of, setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.components.user_code.functions import pack_functions
 from pixel_quorum.core.system.credentials import list_doubtful_words, redact_secrets, redact_words
 from pixel_quorum.core.system.pipe_permission import PIPE_PREFIX
@@ -68,7 +67,7 @@ def translate_arguments(arguments: list[str]) -> list[str]:
     return overrides
 
 
-@dataclass
+@dataclass(frozen=True)
 class SubmitConfig:
     """The settings of `submit`, which conf/submit.yaml explains."""
 
@@ -83,13 +82,12 @@ class SubmitConfig:
 
 
 @entry_point("submit", SubmitConfig, translate_arguments)
-def main(settings: dict[str, Any]) -> None:
+def main(config: SubmitConfig) -> None:
     """Submit, preview, query or stop a job.
 
     After waiting or querying, the exit status is the job's if it failed or was stopped. Otherwise
     it is 0, even if the job has not finished.
     """
-    config = read_options(SubmitConfig, settings)
     backend: Backend = build_component(config.submit, "submit")
     if config.action == "status":
         _print_status(backend, config)

@@ -5,17 +5,15 @@ pixel-quorum sync out=runs/pets entity=my-team project=explanations
 """
 
 from dataclasses import dataclass
-from typing import Any
 
 from omegaconf import MISSING
 
 from pixel_quorum.core.components.limits import setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY
 
 
-@dataclass
+@dataclass(frozen=True)
 class SyncConfig:
     """The settings of `pixel-quorum sync`. `conf/sync.yaml` explains each field."""
 
@@ -25,12 +23,11 @@ class SyncConfig:
 
 
 @entry_point("sync", SyncConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: SyncConfig) -> None:
     """Upload the offline runs and print their number."""
     from pixel_quorum.runtime.tracking.sync import upload_offline_runs
 
-    config = read_options(SyncConfig, settings)
-    n_uploaded, n_skipped = upload_offline_runs(settings)
+    n_uploaded, n_skipped = upload_offline_runs(config.out, config.project, config.entity)
     print(f"{config.out}: {n_uploaded} runs uploaded, {n_skipped} already uploaded earlier.")
 
 

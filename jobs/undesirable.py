@@ -27,7 +27,7 @@ from pixel_quorum.runtime.config.schema import (
 from pixel_quorum.runtime.sweep import Sweep
 
 
-@dataclass
+@dataclass(frozen=True)
 class UndesirableConfig:
     """The settings of this job. conf/undesirable.yaml describes them."""
 

@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
 
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.runtime.config import entry_point
 
@@ -31,7 +30,7 @@ if TYPE_CHECKING:
     from pixel_quorum.runtime.verification import RowCheck
 
 
-@dataclass
+@dataclass(frozen=True)
 class VerifyConfig:
     """The settings of `pixel-quorum verify`. `conf/verify.yaml` explains each field."""
 
@@ -41,7 +40,7 @@ class VerifyConfig:
 
 
 @entry_point("verify", VerifyConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: VerifyConfig) -> None:
     """Verify each kind of rows in a run directory, and print the problems with examples.
 
     The exit status is 1 if there is any problem.
@@ -50,7 +49,6 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.runtime.verification import verify_run
     from pixel_quorum.studies.base import load_row_kinds
 
-    config = read_options(VerifyConfig, settings)
     checks = [verify_run(RunDir(config.out, kind), config.plugins) for kind in load_row_kinds()]
     checks = [check for check in checks if not _is_empty(check)]
     if not checks:

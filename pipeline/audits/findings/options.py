@@ -21,7 +21,7 @@ def name_option(name: str) -> str:
     return name if is_findings else f"findings.{name}"
 
 
-@dataclass
+@dataclass(frozen=True)
 class BoxOptions:
     """Where to find the bounding boxes of a sample's object.
 
@@ -34,7 +34,7 @@ class BoxOptions:
     form: str = setting("xyxy", one_of("xyxy", "xywh"))
 
 
-@dataclass
+@dataclass(frozen=True)
 class MaskOptions:
     """Where to find the mask of a sample's object, whose background has the value 0.
 
@@ -47,7 +47,7 @@ class MaskOptions:
     folder: str | None = None
 
 
-@dataclass
+@dataclass(frozen=True)
 class FindingsOptions:
     """The options of `compute_findings`.
 

@@ -10,7 +10,7 @@ DEFAULT_LIMITS = {"accuracy": 0.01, "recall": 0.1}
 LIMITS_WITH_GAIN = {"accuracy": 0.1, "recall": 1.0}
 
 
-@dataclass
+@dataclass(frozen=True)
 class RepairTolerance:
     """What a repair may cost, as fractions of the images. 0.01 is one percentage point.
 
@@ -32,7 +32,7 @@ class RepairTolerance:
         return (LIMITS_WITH_GAIN if with_gain else DEFAULT_LIMITS)[name] if limit is None else limit
 
 
-@dataclass
+@dataclass(frozen=True)
 class RepairDataset:
     """What a repair must know about its images.
 
@@ -44,7 +44,7 @@ class RepairDataset:
     identity: Any = None
 
 
-@dataclass
+@dataclass(frozen=True)
 class RepairOptions:
     """The options of `repair_model`.
 

@@ -3,7 +3,7 @@
 import shlex
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, fields, replace
 from itertools import count
 from typing import Any
 
@@ -115,7 +115,9 @@ def repair_model(
         "chosen": [finding.id for finding in chosen],
         "findings": [finding.row["fingerprint"] for finding in (*chosen, *source.stored.findings)],
     }
-    choices = asdict(replace(options, findings=[], to=None))
+    values = asdict(replace(options, findings=[], to=None))
+    # The command's subclass adds settings such as `cluster`, on which no result depends.
+    choices = {option.name: values[option.name] for option in fields(RepairOptions)}
     del choices["dataset"]  # The folds of the plan show its effect.
     choices["groups"] = [list(grouping.numbers.values()) for grouping in groupings]
     choices["field"] = [image for image in plan if is_from_field(image.record)]

@@ -6,21 +6,22 @@ is reported in one line with exit status 1.
 
 import atexit
 import gc
+import inspect
 import logging
 import os
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import partial, wraps
 from itertools import islice
 from pathlib import Path
 from typing import Any, NoReturn
 
-from hydra.core.config_store import ConfigStore
 from hydra.core.utils import configure_log
 from omegaconf import DictConfig, OmegaConf
 
 from ...core.components.metric_settings import DEFAULT_METRICS
+from ...core.components.options import read_options
 from ...core.components.user_code.debugging import allow_debugging
 from ...core.components.user_code.functions import unpack_functions
 from ...core.system.allocation import count_usable_cores
@@ -54,6 +55,7 @@ from .hydra_settings import check_hydra_settings, expand_configured_sweep
 from .job_schemas import RunConfig
 from .named_lists import NamedList
 from .output_files import check_output_files
+from .schema import register_schema
 from .sweeps import iterate_valid_settings, parse_sweep
 from .yaml_files import SEARCH_PATH_PREFIX
 
@@ -79,6 +81,7 @@ class Command:
 
     Attributes:
         schema: The dataclass with the types and limits of the settings.
+        job: Runs the command with composed settings.
         translate: Converts the job's special arguments into flags and `key=value` overrides.
         sweep: Runs all cells of a sweep together and returns the exit status. Without it, `job`
             runs once for each cell.
@@ -260,18 +263,40 @@ def entry_point(
     translate: Callable[[list[str]], list[str]] = list,
     sweep: Callable[[Sweep], int] | None = None,
     positional_setting: str = "",
-) -> Callable[[Callable[[dict[str, Any]], None]], Command]:
-    """Return a decorator that turns a function of the settings into a `Command`.
+) -> Callable[[Callable[..., None]], Command]:
+    """Return a decorator that turns a job's main function into a `Command`.
+
+    The function has one or both of these parameters:
+
+    - `config` receives the settings as a frozen instance of `schema`.
+    - `settings` receives them as a dictionary, for a job that stores them or builds components.
 
     The call also registers `schema` in Hydra's global config store. `Command` describes the
     arguments.
     """
-    ConfigStore.instance().store(name=f"{name}_schema", node=schema)
+    register_schema(f"{name}_schema", schema)
     # A job that extends `run` selects its own schema with `override schema: <name>`. Other
     # jobs get no such entry, because Hydra copies the whole store for each composition.
     if issubclass(schema, RunConfig):
-        ConfigStore.instance().store(name, schema, group="schema", package="_global_")
-    return lambda job: Command(name, schema, job, translate, sweep, positional_setting)
+        register_schema(name, schema, group="schema")
+
+    def build_command(main: Callable[..., None]) -> Command:
+        job = _build_job(main, schema)
+        return Command(name, schema, job, translate, sweep, positional_setting)
+
+    return build_command
+
+
+def _build_job(main: Callable[..., None], schema: type) -> Callable[[dict[str, Any]], None]:
+    """Return a function that parses a command's settings, and calls `main` with what it takes."""
+    parameters = inspect.signature(main).parameters
+
+    @wraps(main)
+    def job(settings: dict[str, Any]) -> None:
+        arguments = {"config": read_options(schema, settings), "settings": settings}
+        main(**{name: arguments[name] for name in parameters})
+
+    return job
 
 
 def _list_search_paths(flags: Mapping[str, str]) -> list[str]:

@@ -3,7 +3,6 @@
 from dataclasses import dataclass, field
 from typing import Any
 
-from hydra.core.config_store import ConfigStore
 from omegaconf import MISSING
 
 from ...core.components.limits import (
@@ -26,6 +25,7 @@ from .schema import (
     LockConfig,
     TrackingConfig,
     UntilConfig,
+    register_schema,
 )
 
 AUTO = "auto"
@@ -39,7 +39,7 @@ POSITIVE_OR_AUTO = Limit(
 )
 
 
-@dataclass
+@dataclass(frozen=True)
 class MetricMasksConfig:
     """How the metrics find and read masks. Their presets refer to these settings."""
 
@@ -49,7 +49,7 @@ class MetricMasksConfig:
     ignore: Any = None
 
 
-@dataclass
+@dataclass(frozen=True)
 class CurvesConfig:
     """The settings of all commands that compute curves. conf/run.yaml explains them."""
 
@@ -79,7 +79,7 @@ class CurvesConfig:
     sweep: Any = None
 
 
-@dataclass
+@dataclass(frozen=True)
 class RunConfig(CurvesConfig):
     """The settings of `run`."""
 
@@ -89,10 +89,10 @@ class RunConfig(CurvesConfig):
 
 
 # conf/run.yaml names this schema, also where the file of another command includes it.
-ConfigStore.instance().store("run", RunConfig, group="schema", package="_global_")
+register_schema("run", RunConfig, group="schema")
 
 
-@dataclass
+@dataclass(frozen=True)
 class TableConfig:
     """The layout of a user's table. conf/aggregate.yaml explains each setting."""
 
@@ -103,7 +103,7 @@ class TableConfig:
     names: dict[str, Any] = field(default_factory=dict)
 
 
-@dataclass
+@dataclass(frozen=True)
 class AggregateConfig:
     """The settings of `pixel-quorum aggregate`. conf/aggregate.yaml explains each of them."""
 
@@ -130,7 +130,7 @@ class AggregateConfig:
     lock: LockConfig = field(default_factory=LockConfig)
 
 
-@dataclass
+@dataclass(frozen=True)
 class ToleranceConfig:
     """The tolerated mean deterioration of each quantity. `conf/reevaluate.yaml` explains them."""
 
@@ -144,7 +144,7 @@ class ToleranceConfig:
     group_accuracy: float | None = setting(0.1, inside(0, 1))
 
 
-@dataclass
+@dataclass(frozen=True)
 class BoxesConfig:
     """Where to find the bounding boxes of a sample's object.
 
@@ -157,7 +157,7 @@ class BoxesConfig:
     form: str = setting("xyxy", one_of("xyxy", "xywh"))
 
 
-@dataclass
+@dataclass(frozen=True)
 class MovedDatasetConfig:
     """The new locations of the files that describe a baseline's images."""
 
@@ -166,21 +166,21 @@ class MovedDatasetConfig:
     image_root: str | None = None
 
 
-@dataclass
+@dataclass(frozen=True)
 class MovedMasksConfig:
     """The new location of a baseline's masks."""
 
     folder: str | None = None
 
 
-@dataclass
+@dataclass(frozen=True)
 class PromotionConfig:
     """This limit applies only with `promote=true`. A regression check only reads `baselines`."""
 
     baselines: str = setting(MISSING, WRITABLE_DIRECTORY)
 
 
-@dataclass
+@dataclass(frozen=True)
 class ReevaluateConfig:
     """The settings of `pixel-quorum reevaluate`. `conf/reevaluate.yaml` explains each field."""
 

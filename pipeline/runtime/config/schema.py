@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import yaml
+from hydra.core.config_store import ConfigStore
+from omegaconf import DictConfig, OmegaConf
 
 from ...core.components.limits import Limit, above, at_least, between, inside, one_of, setting
 from ...core.components.run_settings import PRECISIONS
@@ -14,6 +16,23 @@ from .yaml_files import CONF_DIR
 
 CONNECT_TIMEOUT_S = 3.0
 """How long the address of a Ray cluster may take to accept a connection."""
+
+
+def register_schema(name: str, schema: type, group: str | None = None) -> None:
+    """Add a schema to Hydra's global config store.
+
+    OmegaConf makes the node of a frozen dataclass read-only, but the overrides must change it.
+    """
+    node = OmegaConf.structured(schema)
+    _make_writable(node)
+    ConfigStore.instance().store(name, node, group=group, package="_global_" if group else None)
+
+
+def _make_writable(node: DictConfig) -> None:
+    OmegaConf.set_readonly(node, None)
+    for _, child in node.items_ex(resolve=False):
+        if isinstance(child, DictConfig):
+            _make_writable(child)
 
 
 def _read_defaults(preset: str) -> dict[str, Any]:
@@ -77,7 +96,7 @@ NO_FAST_COPY = Limit(
 )
 
 
-@dataclass
+@dataclass(frozen=True)
 class EngineConfig:
     """How a worker batches forward passes. Only `precision` and `ranking` affect the rows."""
 
@@ -87,7 +106,7 @@ class EngineConfig:
     images_in_flight: int | None = setting(None, at_least(1))
 
 
-@dataclass
+@dataclass(frozen=True)
 class ClusterConfig:
     """The placement and time limits of workers. `conf/cluster/local.yaml` explains each field."""
 
@@ -106,7 +125,7 @@ class ClusterConfig:
     time_limit_s: float | None = setting(_CLUSTER_DEFAULTS["time_limit_s"], above(0))
 
 
-@dataclass
+@dataclass(frozen=True)
 class UntilConfig:
     """The comparison whose decision ends a run early. `conf/until/` explains each field.
 
@@ -122,7 +141,7 @@ class UntilConfig:
     seed: int = setting(_UNTIL_DEFAULTS["seed"], at_least(0))
 
 
-@dataclass
+@dataclass(frozen=True)
 class LockConfig:
     """The lock that lets only one command at a time write rows into a run directory.
 
@@ -133,7 +152,7 @@ class LockConfig:
     wait_s: float = setting(600.0, at_least(0))
 
 
-@dataclass
+@dataclass(frozen=True)
 class TrackingConfig:
     """Whether and where to log to W&B or TensorBoard. `conf/tracking/` explains each field."""
 

@@ -23,7 +23,7 @@ from .history import CURRENT_COMMAND, record_command
 from .schema import LABEL_CHECK_MODE, WRITABLE_DIRECTORY, ClusterConfig, EngineConfig, LockConfig
 
 
-@dataclass
+@dataclass(frozen=True)
 class StudyConfig:
     """The settings of a study that is one file. conf/study.yaml describes them."""
 
@@ -49,11 +49,11 @@ def run_study_command(kind: RowKind) -> None:
     """
 
     @entry_point("study", StudyConfig, positional_setting="dataset")
-    def main(settings: dict[str, Any]) -> None:
+    def main(config: StudyConfig, settings: dict[str, Any]) -> None:
         """Compute the missing rows, and print how many are stored and why any have failed."""
         _check_study_name(kind.study)
         CURRENT_COMMAND[:2] = ["python", sys.argv[0]]
-        plugins = sorted({*settings["plugins"], kind.study.partition(".")[0]})
+        plugins = sorted({*config.plugins, kind.study.partition(".")[0]})
         settings |= {"study": kind.study, "plugins": plugins}
         outcome = run_study(kind.study, settings, record_command)
         print(outcome.row_counts)

@@ -10,14 +10,11 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import wandb
 
-from ...core.components.options import read_options
 from ...core.storage import Storage
 from ...core.system.error_messages import end_sentence
 from ...errors import RunError, UsageError
@@ -33,24 +30,14 @@ DELETED_RUN = re.compile(r"\bdeleted\b|\b410\b")
 """Matches the line in which W&B refuses the ID of a deleted run."""
 
 
-@dataclass(frozen=True)
-class _SyncOptions:
-    """The run directory, and the W&B project and entity that receive its runs."""
-
-    out: str
-    project: str
-    entity: str | None
-
-
-def upload_offline_runs(settings: Mapping[str, Any]) -> tuple[int, int]:
+def upload_offline_runs(out: str, project: str, entity: str | None) -> tuple[int, int]:
     """Upload the pending offline runs, and return how many were uploaded now and earlier.
 
     Raises:
         UsageError: If the directory has no offline runs, or there is no W&B login.
         RunError: If W&B did not accept all runs.
     """
-    options = read_options(_SyncOptions, settings)
-    storage = Storage(options.out)
+    storage = Storage(out)
     runs = [name for name in storage.list_names("wandb") if name.startswith("offline-run-")]
     if not runs:
         raise UsageError(
@@ -61,10 +48,10 @@ def upload_offline_runs(settings: Mapping[str, Any]) -> tuple[int, int]:
     if not pending_runs:
         return 0, len(runs)
     login.require_login("keep the runs offline")
-    if options.entity:
-        charts.publish_preset(options.entity)
-    project = sanitize_name("project", options.project)
-    flags = ["--project", project, *(["--entity", options.entity] if options.entity else [])]
+    if entity:
+        charts.publish_preset(entity)
+    project = sanitize_name("project", project)
+    flags = ["--project", project, *(["--entity", entity] if entity else [])]
     output = _run_wandb_sync(storage, pending_runs, flags)
     for name in _list_deleted_runs(pending_runs, output):
         output = _upload_under_new_id(storage, name, flags)
@@ -75,7 +62,7 @@ def upload_offline_runs(settings: Mapping[str, Any]) -> tuple[int, int]:
             f"{n_failed} of {len(pending_runs)} runs were not uploaded: "
             f"{end_sentence(last_message)} Run the same command again to retry them."
         )
-    link_artifacts(records.read_records(storage), project, options.entity)
+    link_artifacts(records.read_records(storage), project, entity)
     return len(pending_runs), len(runs) - len(pending_runs)
 
 

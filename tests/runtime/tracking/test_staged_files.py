@@ -50,7 +50,7 @@ def log_tables(out: str) -> None:
 
 
 def upload(out: str) -> tuple[int, int]:
-    return sync.upload_offline_runs({"out": out, "project": "p", "entity": None})
+    return sync.upload_offline_runs(out, "p", None)
 
 
 @pytest.mark.thorough

@@ -3,6 +3,7 @@
 import subprocess
 import sys
 import tempfile
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -74,14 +75,14 @@ def storage(request, tmp_path):
 @pytest.mark.thorough
 def test_runs_are_uploaded_once_and_linked(storage, monkeypatch):
     server = FakeServer(monkeypatch)
-    settings = {"out": storage.out, "project": "p", "entity": "team"}
+    upload = partial(upload_offline_runs, storage.out, "p", "team")
     server.accepts = lambda name: name.endswith("aa")
     with pytest.raises(RunError, match=r"^1 of 2 runs were not uploaded: no such project\. Run"):
-        upload_offline_runs(settings)
+        upload()
     assert not server.linked
     server.accepts = lambda name: True
-    assert upload_offline_runs(settings) == (1, 1)
-    assert upload_offline_runs(settings) == (0, 2)
+    assert upload() == (1, 1)
+    assert upload() == (0, 2)
     assert server.uploaded == ["offline-run-1-aa", "offline-run-1-bb"]
     assert server.linked == [("team/p/bb", "team/p/rows-x:latest")]
 
@@ -127,7 +128,7 @@ def test_failed_online_run_is_kept_for_sync(is_remote, outage, tmp_path, monkeyp
         )
     assert f"pixel-quorum sync out={out}` uploads it" in caplog.text
     server = FakeServer(monkeypatch)
-    assert upload_offline_runs({"out": out, "project": "p", "entity": None}) == (1, 0)
+    assert upload_offline_runs(out, "p", None) == (1, 0)
     assert len(server.uploaded) == 1
     if is_remote:
         fsspec.filesystem("memory").rm(f"/{outage}", recursive=True)
@@ -156,19 +157,19 @@ def test_offline_run_stays_local_if_the_store_rejects_it(tmp_path, monkeypatch, 
 
 def test_sync_requires_runs_and_a_login_but_only_warns_about_lineage(tmp_path, monkeypatch, caplog):
     server = FakeServer(monkeypatch)
-    settings = {"out": str(tmp_path), "project": "p", "entity": None}
+    upload = partial(upload_offline_runs, str(tmp_path), "p", None)
     with pytest.raises(UsageError, match=r"no offline runs\. Run `pixel-quorum run`"):
-        upload_offline_runs(settings)
+        upload()
     folder = tmp_path / "wandb" / "offline-run-1-bb"
     folder.mkdir(parents=True)
     (folder / "run-bb.wandb").touch()
     records.write_record(Storage(str(tmp_path)), RunRecord(id="bb", job="aggregate", uses=["gone"]))
     monkeypatch.setattr(wandb, "login", lambda **options: False)
     with pytest.raises(UsageError, match="wandb login"):
-        upload_offline_runs(settings)
+        upload()
     monkeypatch.setattr(wandb, "login", lambda **options: True)
     monkeypatch.setattr(server, "artifact", lambda name: 1 / 0)
-    assert upload_offline_runs(settings) == (1, 0)
+    assert upload() == (1, 0)
     assert "uploaded, but without the lineage" in caplog.text
 
 
