@@ -12,10 +12,10 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from pixel_quorum.curves.array_tasks import TaskArray
-from pixel_quorum.curves.run import prepare_run, retry_without_unusable_method
+from pixel_quorum.curves.run import compute_missing_rows, prepare_run, retry_without_unusable_method
 from pixel_quorum.curves.sweep import compute_cells
 from pixel_quorum.errors import UsageError
-from pixel_quorum.runtime.completion import compute_missing_rows, report_row_counts
+from pixel_quorum.runtime.completion import report_row_counts
 from pixel_quorum.runtime.config.command import Command
 from pixel_quorum.runtime.config.history import list_optional_methods
 from pixel_quorum.runtime.config.sweeps import iterate_valid_settings
@@ -65,7 +65,7 @@ def _run_task(array: TaskArray, task: int, sweep: Sweep) -> int:
 
     if cells and not sweep.axes:  # A single run is recorded as no cell, and raises its errors.
         outcome = retry_without_unusable_method(
-            lambda x: compute_missing_rows("curves", prepare_run(x)),
+            lambda x: compute_missing_rows(prepare_run(x)),
             compose({}).settings,
             list_optional_methods(),
         )

@@ -1,11 +1,12 @@
 """The sequence of the main job, from images through workers and rows to curves and W&B.
 
-`compute_and_report` is the outline. PyTorch is imported late, so that Ray can start meanwhile.
+`compute_and_report` and `compute_missing_rows` are the outline. PyTorch is imported late, so that
+Ray can start meanwhile.
 """
 
 import logging
 from collections.abc import Callable, Container, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from importlib import import_module
@@ -20,13 +21,15 @@ from ..errors import RunError, UnusableMethodError
 from ..runtime import tracking
 from ..runtime.completion import (
     PARTIAL_REPORT_PREFIX,
-    complete_study,
     print_failed_rows,
+    print_next_command,
     print_summary,
+    report_row_counts,
 )
 from ..runtime.config import record_command
 from ..runtime.run.outcome import Outcome
-from ..runtime.run.session import RunSession
+from ..runtime.run.reuse.worklist import Worklist
+from ..runtime.run.session import Run, RunSession
 from ..runtime.run.stopping import listen_for_stop
 from ..runtime.sweep import CellRecord
 from ..runtime.verification.default_directory import check_run_directory
@@ -51,6 +54,9 @@ COMMAND_SETTINGS = ("report", "display_names")
 REPORT_MODULES = ("pixel_quorum.curves.study", "pixel_quorum.analysis.report.figures")
 """These import SciPy's statistics and Matplotlib, which takes a third of a small report's time."""
 
+ReportWriter = Callable[..., None]
+"""`write_report`, bound to the settings of a command."""
+
 
 def run_main_job(settings: Settings, optional_methods: Container[str] = ()) -> None:
     """Do the work of `pixel-quorum run`. An optional method is left out if it cannot work."""
@@ -72,57 +78,76 @@ def compute_and_report(settings: Settings) -> None:
     """Compute the missing rows of all methods in the settings, and report the requested rows."""
     evaluation = prepare_run(settings)
     check_run_directory(settings)
-    if not settings["report"]:
-        complete_study("curves", evaluation)
-        return
-    print("Checking a few images ...", flush=True)
+    report = partial(write_report, settings) if settings["report"] else None
+    outcome = compute_missing_rows(evaluation, report)
+    if report:
+        _report_outcome(outcome, report)
+    else:
+        report_row_counts(outcome)
+        print_next_command(str(settings["out"]))
+
+
+def compute_missing_rows(evaluation: Settings, report: ReportWriter | None = None) -> Outcome:
+    """Do one tracked run with the result of `prepare_run`, and print what it has computed.
+
+    With `report`, the run announces its duration, and reports a preview or an early end.
+    """
+    if report:
+        print("Checking a few images ...", flush=True)
     with (
-        _report_early_end(settings) as started,
+        _report_early_end(report) as started_runs,
         ThreadPoolExecutor(1, "import") as importer,
         tracking.track_evaluation(evaluation) as log_outcome,
         listen_for_stop(evaluation) as stop,
         RunSession(
-            "curves", stop, record=record_command, announces_work=True, advises=True
+            "curves", stop, record=record_command, announces_work=bool(report), advises=True
         ) as session,
     ):
         # The request names the images and the results. It is checked, and then recorded in `out`.
         run = session.open_run(evaluation)
-        started.append(run.request.scope)
+        started_runs.append(run)
         # Stored rows are reused unless their image or their code has changed.
         worklist = session.reconcile_rows(run)
-        seconds = announce_worklist(worklist, is_local=run.options.cluster["address"] is None)
-        preview = partial(
-            write_report, settings, PARTIAL_REPORT_PREFIX, run.request.scope, is_preview=True
-        )
-        has_preview = seconds > PREVIEW_THRESHOLD_S
-        if worklist.images and not (has_preview or run.options.is_in_process):
-            for name in REPORT_MODULES:  # The driver would otherwise only wait for its workers.
-                importer.submit(import_module, name)
+        preview = _prepare_report(run, worklist, report, importer) if report else None
         # On the workers, `CurvesWork` computes the rows of each image, and a `Writer` stores them.
-        outcome = session.compute(run, worklist, preview if has_preview else None)
+        outcome = session.compute(run, worklist, preview)
         log_outcome(outcome.raise_early_end())
-    _report_outcome(settings, outcome)
+    print_summary(outcome)
+    return outcome
+
+
+def _prepare_report(
+    run: Run, worklist: Worklist, report: ReportWriter, importer: Executor
+) -> Callable[[], None] | None:
+    """Announce the duration of a run, and return what writes its preview if the run is long."""
+    seconds = announce_worklist(worklist, is_local=run.options.cluster["address"] is None)
+    if seconds > PREVIEW_THRESHOLD_S:
+        return partial(report, PARTIAL_REPORT_PREFIX, run.request.scope, is_preview=True)
+    if worklist.images and not run.options.is_in_process:
+        for name in REPORT_MODULES:  # The driver would otherwise only wait for its workers.
+            importer.submit(import_module, name)
+    return None
 
 
 @contextmanager
-def _report_early_end(settings: Settings) -> Iterator[list[RowScope]]:
-    """If a block ends in a `RunError`, report the finished rows of any scope that it has listed."""
-    scopes: list[RowScope] = []
+def _report_early_end(report: ReportWriter | None) -> Iterator[list[Run]]:
+    """If a block ends in a `RunError`, report the finished rows of any run that it has listed."""
+    runs: list[Run] = []
     try:
-        yield scopes
+        yield runs
     except RunError:
-        if scopes and scopes[0].open(str(settings["out"]), CURVES).has_rows():
-            write_report(settings, PARTIAL_REPORT_PREFIX, scopes[0])
+        for run in runs:
+            if report and run.request.scope.open(run.options.out, CURVES).has_rows():
+                report(PARTIAL_REPORT_PREFIX, run.request.scope)
         raise
 
 
-def _report_outcome(settings: Settings, outcome: Outcome) -> None:
+def _report_outcome(outcome: Outcome, report: ReportWriter) -> None:
     """Print the table and write the report. Too many failed rows raise a `RunError` afterwards."""
-    print_summary(outcome)
     if outcome.failure is None:
         print_failed_rows(outcome)
     if outcome.row_counts.failures.total() < outcome.row_counts.present or not outcome.failure:
-        write_report(settings, scope=outcome.scope)
+        report(scope=outcome.scope)
     if outcome.failure is not None:
         raise outcome.failure
 

@@ -21,21 +21,17 @@ PARTIAL_REPORT_PREFIX = "so far: "
 RETRY_HINT = "Add retry=failed to compute the failed rows again."
 
 
-def complete_study(study: str, settings: Mapping[str, Any]) -> Outcome:
-    """Compute the missing rows of a study, and print the row counts and the next command to run."""
-    outcome = compute_missing_rows(study, settings)
-    report_row_counts(outcome)
-    _print_next_command(settings["out"])
-    return outcome
+def complete_study(study: str, settings: Mapping[str, Any]) -> None:
+    """Compute and track the missing rows of a study whose command writes no report.
 
-
-def compute_missing_rows(study: str, settings: Mapping[str, Any]) -> Outcome:
-    """Do the same as `run_study`, print a summary, and log the run to the tracker."""
+    It prints a summary, the row counts and the next command to run.
+    """
     with tracking.track_evaluation(settings) as log_outcome:
-        outcome = run_study(study, settings, record=record_command, advises=True)
+        outcome = run_study(study, settings, record=record_command)
         print_summary(outcome)
         log_outcome(outcome)
-    return outcome
+    report_row_counts(outcome)
+    print_next_command(settings["out"])
 
 
 def print_summary(outcome: Outcome) -> None:
@@ -73,7 +69,7 @@ def print_cells(results: SweepResult) -> None:
         print(f"error: {failure}")
     successful_cells = [result.cell for result in results.cells if result.failure is None]
     for out in dict.fromkeys(cell.settings["out"] for cell in successful_cells):
-        _print_next_command(out)
+        print_next_command(out)
 
 
 def compute_sweep(
@@ -104,6 +100,6 @@ def compute_sweep(
     return results
 
 
-def _print_next_command(out: str) -> None:
+def print_next_command(out: str) -> None:
     """Print the command that summarises a run directory."""
     print(f"next: pixel-quorum aggregate {quote(f'out={out}')}")
