@@ -24,12 +24,12 @@ import torch
 from torch import Tensor
 
 from benchmarks.support.turns import describe_machine, restart_in_worker_environment, time_call
-from pixel_quorum.inference.fast_copies import FastCopy
-from pixel_quorum.inference.fast_copies.calibration import generate_calibration_images
-from pixel_quorum.inference.fast_copies.features import FeatureNetwork
-from pixel_quorum.inference.fast_copies.half import has_native_bf16
-from pixel_quorum.inference.fast_copies.int8 import export_features
-from pixel_quorum.inference.fast_copies.quantization import quantize_convolutions
+from pixel_quorum.audits.fast_copies import FastCopy
+from pixel_quorum.audits.fast_copies.calibration import generate_calibration_images
+from pixel_quorum.audits.fast_copies.features import FeatureNetwork
+from pixel_quorum.audits.fast_copies.int8 import export_features
+from pixel_quorum.audits.fast_copies.quantization import quantize_convolutions
+from pixel_quorum.core.system.devices import has_native_bf16
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.models import Model
 from pixel_quorum.models.cpu_passes.packed_linears import is_packing_faster

@@ -3,6 +3,7 @@
 Start with `run`, which has the sequence of an audit.
 
 Modules:
+    registration: What the audit adds to the registry of studies.
     sweep: Auditing several checkpoints, and choosing one.
     reporting: What an audit prints and reports between its steps.
     conclusion: Adding the verdict to an aggregation.
@@ -12,6 +13,7 @@ Modules:
     similarity: Searching the training images for copies, and clustering images by their look.
     fill_trial: Choosing the fill of the evidence on a few images.
     evidence: The evidence for each prediction. The name of this study is `audit`.
+    fast_copies: Copies of a model in int8 or 16 bits, which guide the search for evidence.
     findings: Finding shortcuts, and testing them against controls.
     predictions: Tables of predictions, and their match with images and classes.
 """

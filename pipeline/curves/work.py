@@ -494,11 +494,6 @@ class CurvesWork(Work):
         """The target of an `answer`, for which a rank has been refused."""
         return cast(AnswerTarget, self.target)
 
-    @property
-    def search_masking(self) -> Masking | None:
-        """The masking of the methods, or None if none of them is a search."""
-        return self.masking if any(method.searches for method in self.methods.values()) else None
-
     @cached_property
     def blank_regions_HW(self) -> Tensor:
         """The players of a blank image, which stand in for the players of a real image."""

@@ -1,7 +1,6 @@
 """Run a model on partly hidden images, in batches that many images share.
 
 Subpackages:
-    fast_copies: Copies of a model in int8 or 16 bits, which guide an audit's search.
     game: The requests that methods can make about one image.
     answers: Explaining boxes, regions, similarities and words instead of classes.
     masking: The fills of hidden players.

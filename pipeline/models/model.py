@@ -57,8 +57,6 @@ class Model:
         recorded_kwargs: The arguments of the network, such as its pooling, from its checkpoint.
         unread_classes: What the checkpoint records about its classes, if that gave no names.
         sources: Where each key of `preprocessing` and `output` come from; see `facts`.
-        fast_copy: The `FastCopy` with which an audit ranks its candidates, or
-            None if they rank with the model itself.
         imitates_gpu: Whether a CPU gets the batches of a GPU, in order to test or measure them.
         merged_network: `module` with the network from which a loader has derived it, or None.
         compiled_step: The `CompiledStep` that evaluates masked images on a GPU, or None.
@@ -79,7 +77,6 @@ class Model:
     recorded_kwargs: dict[str, Any] = field(default_factory=dict)
     unread_classes: list[str] = field(default_factory=list)
     sources: dict[str, Source] = field(default_factory=dict, repr=False, compare=False)
-    fast_copy: Any = None
     imitates_gpu: bool = False
     merged_network: MergedNetwork | None = field(default=None, repr=False, compare=False)
     # `replace` resets these fields, so that they cannot outlive their module.
@@ -264,7 +261,7 @@ class Model:
         if module is not self.module:
             with torch.inference_mode(False):
                 module.to(self.device, self.dtype)
-        return replace(self, module=module, merged_network=None, fast_copy=None)
+        return replace(self, module=module, merged_network=None)
 
     @property
     def for_cams(self) -> Model:
@@ -402,38 +399,6 @@ class Model:
     def mixed_dtype(self) -> torch.dtype:
         """The 16-bit format of mixed precision. CPUs compute fast only in the coarser bfloat16."""
         return torch.bfloat16 if self.device.type == "cpu" else torch.float16
-
-    def with_fast_copy(self, fast_copy: Any) -> Model:
-        """Return this model with another fast copy.
-
-        Args:
-            fast_copy: The new value of `fast_copy`.
-
-        Returns:
-            A model that shares the module, and all that has been measured about it, with this one.
-        """
-        model = copy.copy(self)
-        object.__setattr__(model, "fast_copy", fast_copy)
-        return model
-
-    def get_fast_copy(self, masking: Any) -> Any:
-        """Return the fast copy that stands in for this model under a masking.
-
-        Args:
-            masking: The masking of a search.
-
-        Returns:
-            The copy, or None if there is none or it reads another kind of input.
-        """
-        return self.fast_copy if self.ranking != "fp32" and self.fast_copy.serves(masking) else None
-
-    @property
-    def ranking(self) -> str:
-        """The precision of the fast copy, or `fp32` if searches rank with the model itself."""
-        # A model with a replaced module, such as one with shuffled weights, has outlived its copy.
-        if self.fast_copy is None or self.fast_copy.source is not self.module:
-            return "fp32"
-        return self.fast_copy.precision
 
     @property
     def has_features(self) -> bool:

@@ -56,7 +56,7 @@ def describe_impossible_labels(sample: ClassifiedSample, *, counts_classes: bool
 
 
 def doubt_order(
-    sample: ClassifiedSample, better: Alternative | None, *, is_needed: bool, is_audit: bool
+    sample: ClassifiedSample, better: Alternative | None, *, is_needed: bool, judges_model: bool
 ) -> str:
     """Doubt a guessed order that lacks support, or an unneeded one that does not fit."""
     if not len(sample) or not is_order_guessed(sample):
@@ -72,7 +72,7 @@ def doubt_order(
     # Trainers number folders such as 2 and 10 in both orders, so neither may stand unsupported.
     numbers = [int(name) for name in read_dataset_names(sample.data) if name.isdecimal()]
     is_needed |= sample.classes.basis == "order" and numbers != sorted(numbers)
-    if is_audit and is_judged:
+    if judges_model and is_judged:
         return ""
     if is_judged and surplus_share > MAX_SURPLUS_SHARE:
         problem = f"They go up to {largest_N.max()}, but its last output is {n_outputs - 1}."

@@ -20,6 +20,7 @@ from ..data.shards import Shards
 from ..errors import UsageError
 from ..models import Model
 from ..models.prediction_table import TableModel
+from ..studies.base.catalogue import find_study, get_study_name
 from ..studies.base.work import Work, match_dataset
 from ..studies.base.work.class_matching import describe_match, describe_surplus_classes
 from . import doubts
@@ -78,28 +79,29 @@ class LabelCheck:
 
 
 def needs_class_order(settings: Mapping[str, Any], work: Work) -> bool:
-    """Check whether the rows or an audit read labels, or whether the target is a class's name."""
+    """Check whether the rows or a verdict read labels, or whether the target is a class's name."""
     target = str(settings.get("target", "prediction"))
     is_named = target != "prediction" and not (target.isdigit() or parse_rank(target))
-    return work.needs_labels or is_named or _is_audit(settings)
+    return work.needs_labels or is_named or _judges_model(settings)
 
 
 def resolve_facts(
     settings: Mapping[str, Any], model: Model, data: Shards, *, needs_labels: bool
 ) -> LabelCheck:
     """Check a command's set-up, with regard to its selection and to its run directory."""
-    has_unused_defaults = require_statements(settings, model, data, is_audit=_is_audit(settings))
+    judges_model = _judges_model(settings)
+    has_unused_defaults = require_statements(settings, model, data, judges_model=judges_model)
     result = check_labels(settings, model, data, needs_labels=needs_labels)
     if (result.stops or result.misfit) and data.keys is not None:
         # A list of keys may select the model's mistakes, on which any change is an improvement.
         result = check_labels(settings, model, replace(data, keys=None), needs_labels=needs_labels)
-    # An audit is a gate, so what an earlier command was allowed to do does not carry over.
-    is_objection = (result.stops or result.misfit) and not _is_audit(settings)
+    # A verdict is a gate, so what an earlier command was allowed to do does not carry over.
+    is_objection = (result.stops or result.misfit) and not judges_model
     if is_objection and _was_overruled(settings["out"], model, data):
         settings = {**settings, "label_check": "warn"}
         result = check_labels(settings, model, data, needs_labels=needs_labels)
     if result.misfit and not result.alternative:  # Such labels do not settle the kind of output.
-        require_statements(settings, model, replace(data, class_outputs=[]), is_audit=False)
+        require_statements(settings, model, replace(data, class_outputs=[]), judges_model=False)
     return replace(result, has_unused_defaults=has_unused_defaults)
 
 
@@ -133,12 +135,16 @@ def _measure(
     settings: Mapping[str, Any], sample: ClassifiedSample, *, needs_labels: bool, keeps_labels: bool
 ) -> LabelCheck:
     """Classify a sample, and decide the order of the classes and then the preprocessing."""
-    model, is_audit = sample.model, _is_audit(settings)
+    model, judges_model = sample.model, _judges_model(settings)
     is_untrained = settings["model"].get("weights") == "random"
-    misfit = doubts.describe_impossible_labels(sample, counts_classes=is_audit or not is_untrained)
+    misfit = doubts.describe_impossible_labels(
+        sample, counts_classes=judges_model or not is_untrained
+    )
     sample.grow(IMAGES_PER_STEP, [])
-    # An audit reports a model that is at chance as such.
-    if not (is_untrained or (is_audit and len(sample))) and (question := doubts.doubt_head(sample)):
+    # A command that judges the model reports that it is at chance.
+    if not (is_untrained or (judges_model and len(sample))) and (
+        question := doubts.doubt_head(sample)
+    ):
         return LabelCheck(question=question, stops=True)
     inputs = sample.list_inputs()
     swapped_colours = "" if is_untrained or misfit else doubts.doubt_colours(sample)
@@ -146,8 +152,10 @@ def _measure(
     if not (better or misfit) and settings.get("target") == "label":
         misfit = "" if is_untrained and len(sample) else _describe_unknown_people(sample)
     if not (is_untrained or misfit):
-        misfit = doubts.doubt_order(sample, better, is_needed=needs_labels, is_audit=is_audit)
-    is_explained = (better and better.is_conclusive) or is_untrained or is_audit
+        misfit = doubts.doubt_order(
+            sample, better, is_needed=needs_labels, judges_model=judges_model
+        )
+    is_explained = (better and better.is_conclusive) or is_untrained or judges_model
     is_explained = is_explained or doubts.is_accurate(sample)
     if not is_explained and (question := describe_wrong_scale(model, inputs)):
         return LabelCheck(question=question, stops=True)
@@ -166,7 +174,7 @@ def _measure(
         return replace(result, question=f"{better.describe()} {better.fix}")
     if swapped_colours:
         return replace(result, question=swapped_colours)
-    if not (is_untrained or is_audit or better) and (question := doubts.doubt_weights(sample)):
+    if not (is_untrained or judges_model or better) and (question := doubts.doubt_weights(sample)):
         return replace(result, question=question)
     if better and better.is_significant and (better.variant or needs_labels):
         return replace(result, question=f"{better.describe()} {better.fix}", stops=False)
@@ -194,8 +202,9 @@ def _describe_accuracy(sample: ClassifiedSample) -> dict[str, str]:
     return {"accuracy": f"{n_correct / len(sample):.3f}; {counts}"}
 
 
-def _is_audit(settings: Mapping[str, Any]) -> bool:
-    return "findings" in settings
+def _judges_model(settings: Mapping[str, Any]) -> bool:
+    """Return whether the command reports how well the model fits the labels, as an audit does."""
+    return find_study(get_study_name(settings)).judges_model
 
 
 def _was_overruled(out: str, model: Model, data: Shards) -> bool:

@@ -3,8 +3,8 @@
 import logging
 
 from ..core.facts import Fact
+from ..core.system.devices import has_native_bf16
 from ..errors import UsageError
-from ..inference.fast_copies.half import has_native_bf16
 from ..inference.game.precision_trial import (
     CHECKED_IMAGES,
     PrecisionTrial,

@@ -32,11 +32,12 @@ N_INSPECTED_LABELS = 512
 
 
 def require_statements(
-    settings: Mapping[str, Any], model: Model, data: Shards, *, is_audit: bool
+    settings: Mapping[str, Any], model: Model, data: Shards, *, judges_model: bool
 ) -> bool:
     """Raise UsageError for all that is missing, and return whether only unused defaults remain.
 
-    A resumed run keeps what it has recorded. An audit looks for subjects by its own evidence.
+    A resumed run keeps what it has recorded. A command that judges the model looks for subjects by
+    its own evidence.
     """
     if settings["label_check"] == "skip" or isinstance(model, TableModel):
         return False
@@ -53,7 +54,7 @@ def require_statements(
     stored = iter_stored_setups(settings["out"], model, data) if question else ()
     if any((setup.model.get("output") or "softmax") == output for setup in stored):
         question = ""
-    subjects = "" if is_audit else ask_for_subjects(data, model.n_classes if has_classes else 0)
+    subjects = "" if judges_model else ask_for_subjects(data, model.n_classes if has_classes else 0)
     if question or subjects:
         raise UsageError(f"{question} {subjects}".strip())
     return is_trained and not keys and bool(model.list_unstated_keys())

@@ -7,8 +7,8 @@ from timm.layers.attention import Attention
 from torch import nn
 
 from pixel_quorum.api import explain
+from pixel_quorum.audits.fast_copies import FastCopy
 from pixel_quorum.errors import UsageError
-from pixel_quorum.inference.fast_copies import attach_fast_copy
 from pixel_quorum.inference.masking.token_drop import (
     TokenDrop,
     can_pack_rows,
@@ -147,8 +147,8 @@ def test_a_clamp_that_no_trial_image_reaches_survives_merging(path, way, monkeyp
 def test_a_fast_copy_has_the_hooks(precision):
     cnn = build_cnn()
     customise(cnn[2], "hook", lambda x: x + 5)
-    model = attach_fast_copy(wrap_as_model(cnn), precision, Zero())
-    torch.testing.assert_close(model.fast_copy.load().logits(X_1CHW), cnn(X_1CHW), atol=0.2, rtol=0)
+    fast_copy = FastCopy(wrap_as_model(cnn), precision, Zero())
+    torch.testing.assert_close(fast_copy.load().logits(X_1CHW), cnn(X_1CHW), atol=0.2, rtol=0)
 
 
 @pytest.mark.parametrize("is_in_class", [False, True])

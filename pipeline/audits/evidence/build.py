@@ -25,6 +25,7 @@ from ...studies.base.work import load_configured_model, open_dataset_for_model
 from ...studies.base.work.candidates import Candidates
 from ...studies.base.work.corrections import describe_for_model
 from ...studies.base.work.draws import name_draws
+from ..fast_copies import FAST_PRECISIONS, FastCopy, open_fast_copy
 from .fills import list_donor_draws
 from .rows import ROW_NAME
 from .work import AuditWork, EvidenceOptions
@@ -41,8 +42,11 @@ def build(
     The settings are those of the job `audit`. A given `model` is not loaded again.
     """
     model = model or load_configured_model(settings, device)
+    fast_copy = _open_requested_copy(settings, model)
     settings = choose_masking(settings, model)
     data, classes, identity = open_dataset_for_model({**settings, "target": "prediction"}, model)
+    if fast_copy:  # Rows in fp32 keep the fingerprints that they had before there was a choice.
+        identity["ranking"] = fast_copy.precision
     components = {
         "players": _build_players(settings),
         "masking": build_from_settings(settings, "masking"),
@@ -57,8 +61,8 @@ def build(
     names = {role: get_component_name(components[role]) for role in ("players", "masking")}
     names |= {"model": model.name, "weights": model.weights_hash[:8]}
     names["ranking_precision"] = settings["engine"]["precision"]
-    if model.ranking != "fp32":  # A fast copy stands in for the model.
-        names["ranking_precision"] = model.ranking
+    if fast_copy:
+        names["ranking_precision"] = fast_copy.precision
     return work_class(
         draws=draws,
         candidates=Candidates(model, data, classes) if draws else None,
@@ -67,6 +71,7 @@ def build(
         classes=classes,
         fingerprints={ROW_NAME: compute_fingerprint(identity)},
         names=names,
+        fast_copy=fast_copy,
         **components,
     )
 
@@ -89,6 +94,17 @@ def choose_masking(settings: Mapping[str, Any], model: Model) -> dict[str, Any]:
         test_fill = Mean if settings["evidence"]["share"] is None else Black
         chosen["second_masking"] = {"_target_": get_class_path(test_fill)}
     return chosen
+
+
+def _open_requested_copy(settings: Mapping[str, Any], model: Model) -> FastCopy | None:
+    """Return the fast copy that `engine.ranking` names, if it names a copy.
+
+    The value `auto` names no copy. The driver replaces it before the workers receive the settings.
+    """
+    precision = settings["engine"].get("ranking")
+    if precision not in FAST_PRECISIONS or not settings.get("masking"):
+        return None
+    return open_fast_copy(model, precision, build_from_settings(settings, "masking"))
 
 
 def _read_evidence_options(settings: Mapping[str, Any]) -> EvidenceOptions:

@@ -15,10 +15,12 @@ from typing import Any, NamedTuple
 import numpy as np
 import torch
 
-from ...inference.fast_copies.copies import ReducedPrecisionQuery
 from ...inference.game import Coalitions, Outputs, Query
+from ..fast_copies.copies import ReducedPrecisionQuery
 
-type SearchCoroutine[Result] = Generator[Query | PairedFillQuery, Any, Result]
+type SearchCoroutine[Result] = Generator[
+    Query | ReducedPrecisionQuery | PairedFillQuery, Any, Result
+]
 """A coroutine that yields queries about the game of one image, and returns a result."""
 
 TIE = 1e-5
@@ -122,7 +124,7 @@ class Rule:
 class PairedFillQuery(NamedTuple):
     """A query that is to be answered under the other of the two fills of a search."""
 
-    query: Query
+    query: Query | ReducedPrecisionQuery
 
 
 class _Goal(NamedTuple):

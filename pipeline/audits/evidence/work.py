@@ -29,6 +29,7 @@ from ...inference.players.protocol import PlayersTraits
 from ...inference.players.regions import encode_regions
 from ...studies.base.work import KnownRows, RequestedRows, Row, Work
 from ...studies.base.work.draws import Draw
+from ..fast_copies.copies import FastCopy, ReducedPrecisionQuery
 from .fills import Fills, read_visible
 from .rows import AUDIT, DEFAULT_PROBABILITY_SHARE, ROW_NAME, Outcome
 from .search import (
@@ -103,6 +104,7 @@ class AuditWork(Work):
         finds_removal: Whether the removal sets are searched too.
         masking: The fill of the searches, unless the blank image already gives the class under it.
         second_masking: The fill under which the evidence is tested again.
+        fast_copy: The copy that ranks the candidates, or None if the model itself ranks them.
     """
 
     kind: ClassVar[RowKind] = AUDIT
@@ -111,6 +113,12 @@ class AuditWork(Work):
     masking: Masking
     second_masking: Masking
     options: EvidenceOptions
+    fast_copy: FastCopy | None = None
+
+    @property
+    def ranking(self) -> str:
+        """The precision of the fast copy, or `fp32` if there is no copy."""
+        return self.fast_copy.precision if self.fast_copy else "fp32"
 
     @property
     def expected_rows(self) -> list[tuple[str, str]]:
@@ -144,6 +152,11 @@ class AuditWork(Work):
         regions_HW = self.players(view)
         for masking in (self.masking, self.second_masking):
             begin_masking(masking, self.model, view, regions_HW)
+
+    def load_helper_networks(self) -> None:
+        """Build the fast copy, or raise UsageError if that is impossible on this machine."""
+        if self.fast_copy is not None:
+            self.fast_copy.load()
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
         """Return the typical number of forward passes of one image. Most only rank candidates."""
@@ -245,7 +258,7 @@ class AuditWork(Work):
             row |= yield from self._test_second_fill(session, rule, fill, evidence.players)
         removal_search = search.find_removal(row.get("evidence", ()))
         if self.finds_removal and (
-            removal := (yield from _run_search(session, removal_search, fill))
+            removal := (yield from self._run_search(session, removal_search, fill))
         ):
             row |= {
                 "removal": removal.players,
@@ -259,7 +272,7 @@ class AuditWork(Work):
     ) -> EngineCoroutine[tuple[SetSearch, FoundSet | None]]:
         """Search for the evidence of the session's class, and return the search with its result."""
         n_players = len(session.share_N)
-        has_fast_copy = self.model.get_fast_copy(fill) is not None
+        has_fast_copy = self.fast_copy is not None and self.fast_copy.serves(fill)
         if paired_fill := self._choose_paired_fill(fill, rule):
             yield from session.prepare(paired_fill)
         if rule.has_log_odds:
@@ -268,7 +281,7 @@ class AuditWork(Work):
             n_players, rule, heat, has_fast_copy=has_fast_copy, has_paired_fill=bool(paired_fill)
         )
         max_size = math.ceil(self.options.max_size * n_players)
-        evidence = yield from _run_search(
+        evidence = yield from self._run_search(
             session, search.find_evidence(max_size), fill, paired_fill
         )
         return search, evidence
@@ -351,25 +364,30 @@ class AuditWork(Work):
         search, evidence = yield from self._find_evidence(session, fill, rule, heat)
         return evidence is not None, search.evaluations
 
-
-def _run_search(
-    session: ImageSession,
-    search: SearchCoroutine[FoundSet | None],
-    fill: Masking,
-    paired_fill: Masking | None = None,
-) -> EngineCoroutine[FoundSet | None]:
-    """Run a search, and answer each of its queries under the fill that the query asks for."""
-    answer = None
-    while True:
-        try:
-            query = search.send(answer)
-        except StopIteration as stop:
-            return stop.value
-        if isinstance(query, PairedFillQuery):
-            assert paired_fill is not None
-            answer = (yield query.query.at(session.get_context(paired_fill))).answer
-        else:
-            answer = (yield query.at(session.get_context(fill))).answer
+    def _run_search(
+        self,
+        session: ImageSession,
+        search: SearchCoroutine[FoundSet | None],
+        fill: Masking,
+        paired_fill: Masking | None = None,
+    ) -> EngineCoroutine[FoundSet | None]:
+        """Run a search, and answer each of its queries under the fill that the query asks for."""
+        answer = None
+        while True:
+            try:
+                query = search.send(answer)
+            except StopIteration as stop:
+                return stop.value
+            if isinstance(query, PairedFillQuery):
+                assert paired_fill is not None
+                query, context = query.query, session.get_context(paired_fill)
+            else:
+                context = session.get_context(fill)
+            if isinstance(query, ReducedPrecisionQuery):
+                assert self.fast_copy is not None
+                answer = (yield query.build_request(context, self.fast_copy)).answer
+            else:
+                answer = (yield query.at(context)).answer
 
 
 def _measure_seconds(coroutine: EngineCoroutine[Row]) -> EngineCoroutine[tuple[Row, float]]:

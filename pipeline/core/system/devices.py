@@ -4,6 +4,7 @@ This module imports PyTorch, so commands must import it lazily.
 """
 
 from contextlib import suppress
+from typing import Any
 
 import numpy as np
 import torch
@@ -12,6 +13,8 @@ from torch import Tensor
 from .error_messages import end_sentence, format_one_line
 
 INSTALLATION_URL = "https://pytorch.org/get-started/locally/"
+BF16_CAPABILITIES = ("avx512_bf16", "amx_bf16", "bf16")
+"""The names under which PyTorch reports bf16 instructions of x86 and ARM processors."""
 OUT_OF_MEMORY_PHRASES = (
     "out of memory",  # CUDA, HIP, MPS and XPU
     "alloc_failed",  # cuBLAS, cuDNN, cuFFT and cuSOLVER allocate outside PyTorch's cache.
@@ -191,3 +194,14 @@ def _lacks_kernels() -> bool:
             for major, minor in capabilities
         )
     return False
+
+
+def read_cpu_capabilities() -> dict[str, Any]:
+    """Return the CPU's name and instruction sets. The result is empty under an older PyTorch."""
+    return dict(getattr(torch.cpu, "get_capabilities", dict)())
+
+
+def has_native_bf16() -> bool:
+    """Return whether the CPU is known to have bf16 instructions."""
+    capabilities = read_cpu_capabilities()
+    return any(capabilities.get(name) for name in BF16_CAPABILITIES)

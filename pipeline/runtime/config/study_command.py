@@ -16,7 +16,7 @@ from omegaconf import MISSING
 from ...core.components.limits import between, one_of, setting
 from ...core.storage import RowKind
 from ...errors import UsageError
-from ...studies.base.registry import find_study_package
+from ...studies.base.catalogue import find_study
 from ..run.session import run_study
 from .command import entry_point
 from .history import CURRENT_COMMAND, record_command
@@ -67,7 +67,7 @@ def run_study_command(kind: RowKind) -> None:
 
 def _check_study_name(study: str) -> None:
     """Raise UsageError unless the workers get the running file when they import the study."""
-    if find_study_package(study):
+    if find_study(study).package:
         raise UsageError(f"Pixel Quorum has a study called {study}. Rename yours and its file.")
     spec = find_spec(study) if find_spec(study.partition(".")[0]) else None
     if not (spec and spec.origin and Path(spec.origin).resolve() == Path(sys.argv[0]).resolve()):

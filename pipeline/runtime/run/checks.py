@@ -9,7 +9,7 @@ from ...core.system.terminal import announce_if_slow
 from ...data.selection import ShardSelection
 from ...errors import UsageError
 from ...preflight.assumptions import check_assumptions
-from ...studies.base import registry
+from ...studies.base.catalogue import MAIN_STUDY
 from ...studies.base.statement import state_work
 from ...studies.base.work import Work
 from .driver_model import DriverModel
@@ -31,7 +31,7 @@ def build_checked_request(
     images = _select_images(work, read_options(RunOptions, settings).dataset)
     model.check_files(work)
     statement = ""
-    if work.kind.study == registry.MAIN_STUDY:
+    if work.kind.study == MAIN_STUDY:
         check_assumptions(work)
         statement = state_work(settings, work).format_text(is_brief=True)
     return build_request(work, settings, images, statement)

@@ -25,12 +25,12 @@ class DriverModel:
     """Keeps the model on the CPU, and what is known about it, until a run needs another model.
 
     Attributes:
-        announced_ranking: The precision of the fast copy that was last announced for this model.
+        announced_choice: The `Settlement.choice` that was last announced for this model.
         recomputed_fingerprints: `Evidence.fingerprints` for this model, by study.
     """
 
     def __init__(self) -> None:
-        self.announced_ranking = ""
+        self.announced_choice = ""
         self.recomputed_fingerprints: dict[str, dict[str, Mapping[str, str]]] = {}
         self._models: dict[str, Model] = {}
         self._trials: dict[str, Trials] = {}
@@ -51,7 +51,7 @@ class DriverModel:
                 self._models.clear()
                 gc.collect()
             self.recomputed_fingerprints = {}
-            self.announced_ranking = ""
+            self.announced_choice = ""
             self._trials, self._calls = {}, {}
             self._key = key
         if device not in self._models:

@@ -44,7 +44,6 @@ if TYPE_CHECKING:
     from .early_stopping import EarlyStopping
     from .reuse.inspection import Inspector
     from .user_code.examination_sites import Sites
-    from .workers.placement import ActorLayout
     from .workers.pool import WorkerPool
 
 PREVIEW_IMAGES = 8
@@ -234,8 +233,8 @@ class RunSession(ExitStack):
                 work, request = self._rebuild_request(resolved, work, request)
                 sites = self._open_sites(study, resolved, work)
             self._try_own_code(directory, request.settings, work, code, sites)
-        if study.name in registry.STUDIES_WITH_FAST_COPY:
-            work, request = self._settle_ranking(directory, work, request)
+        if settle := registry.load_settler(study.name):
+            work, request = self._settle(settle, directory, work, request)
             sites = self._open_sites(study, request.settings, work)
         if request.settings["dataset"] != settings["dataset"]:
             cache_key = None  # Only the model can tell how the labels are read.
@@ -439,24 +438,21 @@ class RunSession(ExitStack):
         if trials.forget_overtaken():
             code.run_trials(trials, settings, work, sites)
 
-    def _settle_ranking(
-        self, directory: RunDir, work: Work, request: Request
+    def _settle(
+        self, settle: registry.Settler, directory: RunDir, work: Work, request: Request
     ) -> tuple[Work, Request]:
-        """Return the work and its request with the chosen precision as `engine.ranking`."""
-        from .ranking import replace_ranking, settle_ranking
+        """Let a study decide a setting that depends on the stored rows or on the workers."""
 
-        def get_layout() -> ActorLayout:
-            return self._wait_for_pool(request.settings).layout
+        def list_devices() -> set[str]:
+            groups = self._wait_for_pool(request.settings).layout.groups
+            return {"gpu" if "num_gpus" in group.resources else "cpu" for group in groups}
 
         with translate_write_errors(directory.out):
-            choice = settle_ranking(directory, request.settings, work, get_layout)
-        if choice.message and choice.precision != self.model.announced_ranking:
-            _log(choice.message)
-            self.model.announced_ranking = choice.precision
-        settings = replace_ranking(request.settings, choice.precision)
-        if choice.precision != work.model.ranking:
-            work = registry.build_work(work.kind.study, settings, model=work.model)
-        return work, build_request(work, settings, request.images)
+            settled = settle(directory, request.settings, work, list_devices)
+        if settled.message and settled.choice != self.model.announced_choice:
+            _log(settled.message)
+            self.model.announced_choice = settled.choice
+        return settled.work, build_request(settled.work, settled.settings, request.images)
 
     def _open_rows(self, directory: RunDir, request: Request) -> CurrentRows:
         """Pair a request with the locked run directory."""

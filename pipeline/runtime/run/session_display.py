@@ -8,12 +8,10 @@ from contextlib import ExitStack, contextmanager
 from ...core.system.counts import format_count
 from ...core.system.fact_lines import ASSUMED, print_facts
 from ...core.system.logged_warnings import keep_assumption
+from ...studies.base.catalogue import find_study
 from .progress import Progress
 from .reuse.worklist import Worklist
 from .status import Status
-
-STAGE_NAMES = {"audit": "Sufficient subsets", "curves": "Evaluation", "undesirable": "Masks"}
-"""What the progress display calls the work of a study, if not by the study's own name."""
 
 
 class SessionDisplay:
@@ -99,7 +97,7 @@ class SessionDisplay:
             print(devices, file=sys.stderr, flush=True)
             self._announced_devices = devices
         if self._progress is None:
-            stage = self._stage or STAGE_NAMES.get(study, study.capitalize())
+            stage = self._stage or find_study(study).stage or study.capitalize()
             progress = Progress(out, self.unit, stage=stage)
             if self._stage:  # The steps of a command share the interval between two lines.
                 progress.is_step, progress.printed_at = True, self._printed_at

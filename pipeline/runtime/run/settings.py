@@ -37,7 +37,6 @@ class EngineOptions:
     """The `engine` settings. None lets the engine choose."""
 
     precision: str = "fp32"
-    ranking: str | None = None
     tokens_per_batch: int | None = None
     images_in_flight: int | None = None
 

@@ -7,21 +7,21 @@ so that a worker does not load the code of the report, and `verify` does not loa
 - `build` defines `build(settings, device, model)`, which returns the study's `Work`.
 - `study` defines `STUDY`, a `Study` that aggregates the stored rows.
 
-`STUDY_PACKAGES` lists our studies. The name of any other study is the import path of one
-module in a plugin, which serves as both `rows` and `build`.
+The module `catalogue` lists our studies. The name of any other study is the import path of
+one module in a plugin, which serves as both `rows` and `build`.
 """
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from importlib import import_module
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from ...core.components.options import read_options
+from ...core.components.options import Settings, read_options
 from ...core.storage import RowKind, RowScope, RunDir, RunView, open_rows
-from ...core.storage.row_kind import STORED_STUDY_NAMES
 from ...core.storage.selections import check_one_split
 from ...errors import UsageError
+from .catalogue import MAIN_STUDY, find_study, list_studies
 from .options import AggregationOptions
 from .summary import Conclusion, StudySummary
 
@@ -34,22 +34,24 @@ if TYPE_CHECKING:
 
 OnTable = Callable[[str], None]
 
-MAIN_STUDY = "curves"
-STUDIES_WITH_FAST_COPY = ("audit", "fill_trial")
-"""The studies that search for evidence. All others ignore `engine.ranking`."""
-STUDY_PACKAGES = {
-    "curves": "curves",
-    "audit": "audits.evidence",
-    "findings": "audits.findings",
-    "fill_trial": "audits.fill_trial",
-    "first_pass": "reevaluation.first_pass",
-    "repair": "audits.repair",
-    "similarity": "audits.similarity",
-    "undesirable": "studies.undesirable",
-}
-STUDY_NAMES = ["curves", "audit", "findings", "undesirable"]
-"""The studies whose rows a run directory holds. The rows of the other studies are intermediate
-results, so those packages have no module `study`."""
+
+class Settlement(NamedTuple):
+    """A run's work and settings, after its study has decided a setting that the user left open.
+
+    Attributes:
+        choice: The value that was chosen. Each choice is announced only once for a model.
+        message: The announcement, or an empty text if there is nothing to tell.
+    """
+
+    work: Work
+    settings: Settings
+    choice: str
+    message: str
+
+
+Settler = Callable[[RunDir, Settings, Any, Callable[[], set[str]]], Settlement]
+"""Takes the locked directory, the settings and the work of a run before any row is computed. The
+last argument waits for the workers, and returns their kinds of device: `cpu`, `gpu` or both."""
 
 
 class Forecast(Protocol):
@@ -102,10 +104,8 @@ def build_work(
 
     `device` is used only if no loaded `model` is given.
     """
-    from .work.loading import apply_ranking_setting
-
     package = study.partition(".")[0]
-    if not find_study_package(study) and package not in settings.get("plugins", ()):
+    if not find_study(study).package and package not in settings.get("plugins", ()):
         raise UsageError(
             f"The study {study} is not part of Pixel Quorum. If you trust it, allow it with "
             f"plugins=[{package}]."
@@ -115,10 +115,6 @@ def build_work(
             "engine.precision=mixed: Only comparisons of attribution methods can compute in mixed "
             "precision. Use engine.precision=fp32."
         )
-    if study in STUDIES_WITH_FAST_COPY:
-        model = apply_ranking_setting(settings, device, model)
-    elif model and model.fast_copy:
-        model = model.with_fast_copy(None)
     return _import_study_module(study, "build").build(settings, device, model)
 
 
@@ -129,29 +125,15 @@ def build_forecast(work: Work, requested: RequestedRows, known: RequestedRows) -
     return _import_study_module("curves", "forecast").CurvesForecast(work, requested, known)
 
 
-def get_study_name(settings: Mapping[str, Any]) -> str:
-    """Return the study that the stored settings of a run belong to."""
-    if "study" in settings:
-        return settings["study"]
-    if "second_masking" in settings:
-        return "audit"
-    return "undesirable" if "trials" in settings else "curves"
-
-
-def list_method_names(settings: Mapping[str, Any]) -> list[str]:
-    """Return the values of the column `method` in the rows that some settings request.
-
-    An audit has no setting `methods`, and one kind of row. For other studies, a missing setting
-    raises `KeyError`.
-    """
-    if get_study_name(settings) == "audit":
-        return [_import_study_module("audit", "rows").ROW_NAME]
-    return list(settings["methods"] or ())
+def load_settler(study: str) -> Settler | None:
+    """Import the function with which a study completes the settings of a run, if it has one."""
+    module_name = find_study(study).settled_by
+    return import_module(f"...{module_name}", __package__).settle if module_name else None
 
 
 def load_row_kinds() -> list[RowKind]:
     """Return the row kind of every study, without importing PyTorch."""
-    return [load_row_kind(name) for name in STUDY_NAMES]
+    return [load_row_kind(name) for name in _list_reported_studies()]
 
 
 def load_row_kind(study: str) -> RowKind:
@@ -180,14 +162,14 @@ def summarize_run(
         on_table: Gets the table early, if only one study has rows, and it can provide that.
 
     Returns:
-        A summary for each study that has rows, in the order of `STUDY_NAMES`.
+        A summary for each study that has rows, in the order of `list_studies`.
 
     Raises:
         UsageError: If the options are invalid, or if no study has rows.
     """
     out = settings["out"]
     options = read_options(AggregationOptions, settings)
-    scopes = dict.fromkeys(STUDY_NAMES) if scopes is None else scopes
+    scopes = dict.fromkeys(_list_reported_studies()) if scopes is None else scopes
 
     def open_study(kind: RowKind) -> RunView:
         """Open the rows of one study."""
@@ -198,10 +180,9 @@ def summarize_run(
             else open_rows(out, kind, settings.get("rows", "current"))
         )
 
-    runs = [open_study(load_row_kind(name)) for name in STUDY_NAMES if name in scopes]
-    # An audit has its own rules for splits and labels, and reports problems in its verdict.
+    runs = [open_study(load_row_kind(name)) for name in _list_reported_studies() if name in scopes]
     for run in runs:
-        if run.kind.study in ("curves", "undesirable"):
+        if not find_study(run.kind.study).judges_model:
             check_subset(run, options.subset, settings.get("label_check", "stop"))
     studies = [(load_study(run.kind.study), run) for run in runs if run.has_rows()]
     summaries = [
@@ -236,13 +217,12 @@ def conclude_studies(summaries: Sequence[StudySummary], options: AggregationOpti
     return Conclusion()
 
 
-def find_study_package(study: str) -> str | None:
-    """Return the package of one of our studies, given its name or its stored name, or else None."""
-    names = {stored: name for name, stored in STORED_STUDY_NAMES.items()}
-    return STUDY_PACKAGES.get(names.get(study, study))
+def _list_reported_studies() -> list[str]:
+    """Return the names of the studies whose rows are results, in the order of a report."""
+    return [entry.name for entry in list_studies() if not entry.is_intermediate]
 
 
 def _import_study_module(study: str, module_name: str) -> ModuleType:
     """Import a module of a study, such as `rows`, or a plugin's only module."""
-    package = find_study_package(study)
+    package = find_study(study).package
     return import_module(f"...{package}.{module_name}" if package else study, __package__)

@@ -5,7 +5,7 @@ import pytest
 import torch
 
 from pixel_quorum.audits.evidence.search import PairedFillQuery, Reading, Rule, SetSearch
-from pixel_quorum.inference.fast_copies.copies import ReducedPrecisionQuery
+from pixel_quorum.audits.fast_copies.copies import ReducedPrecisionQuery
 from pixel_quorum.inference.game import Outputs, drive_coroutine
 from pixel_quorum.inference.game.readout import PREDICTED_CLASS, compute_readout
 

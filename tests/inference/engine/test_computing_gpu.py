@@ -13,6 +13,7 @@ from benchmarks.attribution.presets import build_named_method
 from pixel_quorum.api import explain, value_function
 from pixel_quorum.api.presets import build_preset
 from pixel_quorum.attribution.methods.integrated_gradients import IntegratedGradients
+from pixel_quorum.audits.fast_copies import FastCopy
 from pixel_quorum.audits.findings.networks.features import FeatureMapProgram
 from pixel_quorum.core.system import devices
 from pixel_quorum.core.system.torch_state import (
@@ -21,7 +22,6 @@ from pixel_quorum.core.system.torch_state import (
     set_float32_precision,
 )
 from pixel_quorum.inference.engine import Engine, ObjectRows, PerRowProgram, Request
-from pixel_quorum.inference.fast_copies import FastCopy
 from pixel_quorum.inference.masking.composition import convert_for_model
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.jobs import audit

@@ -5,9 +5,9 @@ import torch
 
 from pixel_quorum.attribution.methods.undesirable import Undesirable, optimise_masks
 from pixel_quorum.attribution.methods.undesirable_loss import MaskLoss
+from pixel_quorum.audits.fast_copies import FastCopy
 from pixel_quorum.core.system.torch_state import set_float32_precision
 from pixel_quorum.inference.engine import Engine, ObjectRows
-from pixel_quorum.inference.fast_copies import FastCopy
 from pixel_quorum.inference.game.compilation_trial import compile_step
 from pixel_quorum.inference.game.pass_sample import PassSample
 from pixel_quorum.inference.game.program import CoalitionProgram, CoalitionRows, ReadoutSpec

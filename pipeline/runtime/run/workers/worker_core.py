@@ -106,9 +106,8 @@ class WorkerCore:
         on_cpu = self.model.device.type == "cpu"
         examiner = self._open_examiner(study, settings)
         work = examiner.work
-        self.model = self.engine.model = work.model  # It has the fast copy of this run, if any.
-        if self.model.fast_copy is not None:
-            self.model.fast_copy.load()
+        self.engine.model = work.model
+        work.load_helper_networks()
         if not on_cpu:  # The driver can run this check only on a CPU.
             work.check_settings()
         run = RunDir(options.out, work.kind)

@@ -207,11 +207,6 @@ class Work:
         """The hash of the names of the model's classes."""
         return compute_fingerprint(list(self.classes.names))
 
-    @property
-    def search_masking(self) -> Any:
-        """The masking under which searches rank candidates, or None if the work has no search."""
-        return getattr(self, "masking", None)
-
     def check_settings(self) -> None:
         """Check that the components work together, before the first image is read.
 
@@ -267,6 +262,9 @@ class Work:
     def list_results_with_heatmap(self, image_key: str) -> list[str]:
         """Return the keys of the results whose method has kept a heatmap of an image."""
         return []
+
+    def load_helper_networks(self) -> None:
+        """Load any network that the rows need besides the model. A worker calls this first."""
 
     def release_device_memory(self) -> None:
         """Free what the work has put on a GPU besides the model. A worker calls this at the end."""

@@ -44,8 +44,6 @@ def build_shared_identity(
     A class name in `target` must already be converted to its index. A study adds its own components
     to the result before it computes the hash.
     """
-    # Rows that were ranked in fp32 keep the fingerprints that they had before there was a choice.
-    ranking = {} if model.ranking == "fp32" else {"ranking": model.ranking}
     # Earlier releases ran such a network in batches, whose images then affected each other.
     batches = {"batches": "single"} if getattr(model.module, "reads_range_of_batch", False) else {}
     # They also hid pixels with black if the network normalises its images itself.
@@ -59,7 +57,6 @@ def build_shared_identity(
         "dataset": get_dataset_fingerprint_settings(dataset_settings),
         "target": target,
         "precision": precision,
-        **ranking,
         **batches,
         **zero,
     }

@@ -17,7 +17,6 @@ from ....core.system.torch_state import preserve_torch_settings, set_float32_pre
 from ....data import Sample, SampleRef, build_dataset
 from ....data.shards import Shards
 from ....errors import UsageError
-from ....inference.fast_copies import FAST_PRECISIONS, attach_fast_copy
 from ....inference.players.model_input import read_model_input
 from ....models import Model
 from ....models.colours import COLOURS_KEY
@@ -89,22 +88,6 @@ def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
         model.sources.update(reference.sources)
     model.sources.update(choose_release(model.sources, given))
     return model.with_mixed_precision() if is_mixed else model
-
-
-def apply_ranking_setting(
-    settings: Mapping[str, Any], device: str, model: Model | None
-) -> Model | None:
-    """Give a model the fast copy that `engine.ranking` names, or take away the copy that it has.
-
-    The value `auto` names no copy. The driver replaces it before the workers receive the settings.
-
-    If `model` is None, it is loaded only if it needs a copy.
-    """
-    precision = settings.get("engine", {}).get("ranking")
-    if precision not in FAST_PRECISIONS or not settings.get("masking"):
-        return model.with_fast_copy(None) if model and model.fast_copy else model
-    model = model or load_configured_model(settings, device)
-    return attach_fast_copy(model, precision, build_from_settings(settings, "masking"))
 
 
 def build_methods(settings: Mapping[str, Any]) -> dict[str, Any]:

@@ -1,15 +1,16 @@
 """An audit chooses its ranking arithmetic once, records it in its rows, and continues with it."""
 
-from types import SimpleNamespace
+import gc
+import weakref
 
 import pytest
 
+from pixel_quorum.audits.evidence import ranking
 from pixel_quorum.audits.evidence.rows import AUDIT
+from pixel_quorum.audits.fast_copies import Choice
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.errors import UsageError
-from pixel_quorum.inference.fast_copies import Choice
 from pixel_quorum.jobs import audit, run
-from pixel_quorum.runtime.run import ranking
 from pixel_quorum.studies.base import registry
 from tests.support.processes import run_job
 from tests.support.synthetic import make_provenance, write_parts
@@ -19,7 +20,7 @@ SMALL = (
     *("model.weights=random", "+model.kwargs.num_classes=10", "players.grid=4"),
     "+model.preprocessing.input_size=[3,64,64]",
 )
-CPUS = SimpleNamespace(groups=[SimpleNamespace(resources={"num_cpus": 2})])
+CPUS = {"cpu"}
 
 
 @pytest.fixture(scope="module")
@@ -54,7 +55,7 @@ def settle(settings, work, tmp_path, monkeypatch):
             row = {"shard": "s", "key": "a", "fingerprint": "ab", "status": "ok"}
             write_parts(tmp_path, ([row], metadata), kind=AUDIT)
         directory = RunDir(str(tmp_path), AUDIT)
-        return ranking.settle_ranking(
+        return ranking.choose_ranking(
             directory, with_engine(settings, **engine), work, lambda: CPUS
         )
 
@@ -92,19 +93,21 @@ def test_run_refuses_a_fast_copy_and_names_the_setting_that_replaces_it(precisio
         run.main.settings([*SMALL, "dataset=demo", f"engine.ranking={precision}"])
 
 
-def test_other_studies_do_not_inherit_the_fast_copy_of_an_audit(settings, work, demo_shards):
-    audit_settings = with_engine(settings, ranking="bf16")
-    model = registry.build_work("audit", audit_settings, model=work.model).model
-    curves = run.main.settings(
-        [*SMALL, "methods=[moxi_insertion]", f"dataset.shards={demo_shards}"]
-    )
-    assert model.ranking == "bf16"
-    assert registry.build_work("curves", curves, model=model).model.ranking == "fp32"
+def test_consecutive_runs_share_a_fast_copy_that_ends_with_their_work(settings, work):
+    in_bf16 = with_engine(settings, ranking="bf16")
+    trial_work = registry.build_work("fill_trial", in_bf16, model=work.model)
+    audit_work = registry.build_work("audit", in_bf16, model=work.model)
+    assert audit_work.fast_copy is trial_work.fast_copy
+    assert (audit_work.ranking, work.ranking) == ("bf16", "fp32")
+    fast_copy = weakref.ref(audit_work.fast_copy)
+    del trial_work, audit_work
+    gc.collect()
+    assert fast_copy() is None
 
 
 def test_tiny_run_stays_in_fp32_without_a_message(settings, work, tmp_path):
     auto = with_engine(settings, ranking="auto")
-    choice = ranking.settle_ranking(RunDir(str(tmp_path), AUDIT), auto, work, pytest.fail)
+    choice = ranking.choose_ranking(RunDir(str(tmp_path), AUDIT), auto, work, pytest.fail)
     assert choice == ("fp32", "")
 
 
@@ -144,5 +147,5 @@ def test_a_slice_weighs_a_copy_against_the_work_of_all_slices(
     for part in (None, "1/2"):
         auto = whole | {"dataset": whole["dataset"] | {"slice": part}}
         sliced = registry.build_work("audit", auto, model=work.model)
-        ranking.settle_ranking(RunDir(str(tmp_path), AUDIT), auto, sliced, lambda: CPUS)
+        ranking.choose_ranking(RunDir(str(tmp_path), AUDIT), auto, sliced, lambda: CPUS)
     assert forwards[0] == forwards[1] > 0

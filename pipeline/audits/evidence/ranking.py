@@ -7,43 +7,42 @@ continues.
 
 import sys
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from ...core.components.options import Settings, read_options
 from ...core.storage import RunDir
 from ...core.storage.writer import recover_staging
-from ...inference.fast_copies import (
-    FAST_PRECISIONS,
-    Choice,
-    choose_ranking_precision,
-    is_worth_a_copy,
-)
-from .settings import ModelOptions
-
-if TYPE_CHECKING:
-    from ...studies.base.work import Work
-    from .workers.placement import ActorLayout
+from ...studies.base.registry import Settlement, build_work
+from ..fast_copies import FAST_PRECISIONS, Choice, choose_ranking_precision, is_worth_a_copy
+from .work import AuditWork
 
 
-def settle_ranking(
-    run: RunDir,
-    settings: Settings,
-    work: Work,
-    get_layout: Callable[[], ActorLayout],
+def settle(
+    run: RunDir, settings: Mapping[str, Any], work: AuditWork, list_devices: Callable[[], set[str]]
+) -> Settlement:
+    """Return the work and its settings with the chosen precision as `engine.ranking`."""
+    precision, message = choose_ranking(run, settings, work, list_devices)
+    settings = {**settings, "engine": {**settings["engine"], "ranking": precision}}
+    if precision == work.ranking:
+        return Settlement(work, settings, precision, message)
+    rebuilt = build_work(work.kind.study, settings, model=work.model)
+    return Settlement(rebuilt, settings, precision, message)
+
+
+def choose_ranking(
+    run: RunDir, settings: Mapping[str, Any], work: AuditWork, list_devices: Callable[[], set[str]]
 ) -> Choice:
     """Decide in which arithmetic a search for evidence ranks its candidates.
 
     A run directory with rows of this model continues as it began, unless the settings name another
     precision. Otherwise a requested copy is tried, which converts the model and fills the cache.
 
-    The caller must hold the lock, and `work` has the model on the CPU. `get_layout` is called only
-    before a trial. The message of the result is empty if there is nothing to tell.
+    The caller must hold the lock, and `work` has the model on the CPU. `list_devices` is called
+    only before a trial. The message of the result is empty if there is nothing to tell.
     """
-    options = read_options(ModelOptions, settings)
-    requested = options.engine.ranking
+    requested = settings["engine"].get("ranking")
     if requested in (None, "fp32"):
         return Choice("fp32", "")
-    stored = _read_stored_precisions(run, options, work)
+    stored = _read_stored_precisions(run, settings.get("masking"), work)
     for precision in FAST_PRECISIONS:
         if precision in stored and requested in ("auto", precision):
             message = f"Candidates are ranked in {precision}, as in the stored rows."
@@ -59,31 +58,26 @@ def settle_ranking(
             "Candidates are ranked in fp32, as in the stored rows. A new run directory can use "
             "faster arithmetic.",
         )
-    uses_gpu = {"num_gpus" in group.resources for group in get_layout().groups}
-    if requested == "auto" and len(uses_gpu) > 1:
+    devices = list_devices()
+    if requested == "auto" and len(devices) > 1:
         return Choice("fp32", "Candidates are ranked in fp32, because CPUs and GPUs share the run.")
     print("Preparing a fast copy of the model ...", file=sys.stderr, flush=True)
-    return choose_ranking_precision(
-        work.model, work.search_masking, requested, for_gpu=True in uses_gpu
-    )
+    return choose_ranking_precision(work.model, work.masking, requested, for_gpu="gpu" in devices)
 
 
-def replace_ranking(settings: Mapping[str, Any], precision: str) -> Settings:
-    """Return the settings with the result of `settle_ranking`."""
-    return {**settings, "engine": {**settings["engine"], "ranking": precision}}
-
-
-def _read_stored_precisions(run: RunDir, options: ModelOptions, work: Work) -> set[str]:
+def _read_stored_precisions(
+    run: RunDir, masking: Mapping[str, Any] | None, work: AuditWork
+) -> set[str]:
     """Return the ranking precisions of the stored rows with this model and kind of masking."""
     recover_staging(run)
     return {
         stored.ranking
         for stored in run.read_stored_settings()
         if stored.weights_hash == work.model.weights_hash
-        and _drops_tokens(stored.masking) == _drops_tokens(options.masking)
+        and _drops_tokens(stored.masking) == _drops_tokens(masking)
     }
 
 
-def _drops_tokens(masking: Settings | None) -> bool:
+def _drops_tokens(masking: Mapping[str, Any] | None) -> bool:
     """Return whether the masking is `token_drop`, which needs a copy of its own."""
     return str((masking or {}).get("_target_")).endswith(".TokenDrop")

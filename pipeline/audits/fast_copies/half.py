@@ -2,23 +2,20 @@
 
 import copy
 from itertools import accumulate, pairwise
-from typing import Any
 
 import torch
 from torch import Tensor
 
 from ...core.system.devices import choose_memory_format
+from ...inference.engine.budget import get_size_step
+from ...inference.masking.batch_budget import count_image_tokens
 from ...models import Model
 from ...models.loading import suits_channels_last
 from ...models.tokens import find_plain_transformer
-from ..engine.budget import get_size_step
-from ..masking.batch_budget import count_image_tokens
 from .features import FeatureNetwork
 
 HALF_DTYPES = {"bf16": torch.bfloat16, "fp16": torch.float16}
 CPU_TOKENS_PER_CALL, MAX_CPU_ROWS_PER_CALL = 784, 8
-BF16_CAPABILITIES = ("avx512_bf16", "amx_bf16", "bf16")
-"""The names under which PyTorch reports bf16 instructions of x86 and ARM processors."""
 
 
 class HalfNetwork:
@@ -71,14 +68,3 @@ def plan_call_sizes(n_rows: int, n_tokens: int, device: torch.device) -> list[in
         size = max(1, min(CPU_TOKENS_PER_CALL // n_tokens, MAX_CPU_ROWS_PER_CALL))
         return [size for _ in range(0, n_rows, size)]
     return [n_rows + -n_rows % get_size_step(n_rows)]
-
-
-def read_cpu_capabilities() -> dict[str, Any]:
-    """Return the CPU's name and instruction sets. The result is empty under an older PyTorch."""
-    return dict(getattr(torch.cpu, "get_capabilities", dict)())
-
-
-def has_native_bf16() -> bool:
-    """Return whether the CPU is known to have bf16 instructions."""
-    capabilities = read_cpu_capabilities()
-    return any(capabilities.get(name) for name in BF16_CAPABILITIES)

@@ -18,11 +18,11 @@ from torch import Tensor
 
 from ...core.system.cache_directory import get_cache_directory
 from ...data.array_cache import ArrayCache
+from ...inference.engine.memory import release_freed_memory
 from ...models import Model
 from ...models.customisation import has_customised_layers
 from ...models.loading import hash_weights
 from ...models.onnx_runtime import import_onnx_runtime, open_session, run_in_threads
-from ..engine.memory import release_freed_memory
 from .calibration import generate_calibration_images
 from .features import FeatureNetwork, build_example_inputs, count_flops
 

@@ -1,6 +1,7 @@
-"""Give a model a fast copy, and let a search ask for its approximate outputs."""
+"""Make a fast copy of a model, and let a search ask for its approximate outputs."""
 
 import copy
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, fields, replace
 from functools import cached_property
@@ -9,19 +10,24 @@ from typing import Any, cast
 from torch import Tensor, nn
 
 from ...core.system.error_messages import translate_errors
+from ...inference.engine import ForwardCounter, ProgramWrapper, Request
+from ...inference.game.program import CoalitionProgram, CoalitionRows
+from ...inference.game.queries import Coalitions, GameContext
+from ...inference.masking import Masking
+from ...inference.masking.token_drop import TokenDrop
 from ...models import Model
 from ...models.tokens import PlainTransformer
-from ..engine import ForwardCounter, ProgramWrapper, Request
-from ..game.program import CoalitionProgram, CoalitionRows
-from ..game.queries import Coalitions, GameContext
-from ..masking import Masking
-from ..masking.token_drop import TokenDrop
 from .features import FeatureFunction
 from .half import HalfNetwork
 from .int8 import Int8Network
 
 FAST_PRECISIONS = ("int8", "bf16", "fp16")
 """The values of `engine.ranking` that name a fast copy."""
+
+_COPIES_IN_USE: weakref.WeakValueDictionary[tuple[int, str, bool], FastCopy] = (
+    weakref.WeakValueDictionary()
+)
+"""The copies that a work still holds. Each keeps its model alive, so the model's ID is unique."""
 
 
 class FastCopy:
@@ -35,13 +41,11 @@ class FastCopy:
         masking: A masking of the kind that the copy serves.
 
     Attributes:
-        source: The module that was copied.
         reads_tokens: Whether the copy serves `token_drop`.
     """
 
     def __init__(self, model: Model, precision: str, masking: Masking):
         self.precision = precision
-        self.source = model.module
         self.reads_tokens = isinstance(masking, TokenDrop)
         self._original = model
         self._loaded: Model | None = None
@@ -130,50 +134,44 @@ class _ApproximateModel(Model):
         return approximate
 
 
-def attach_fast_copy(model: Model, precision: str, masking: Masking) -> Model:
-    """Return a model whose searches rank their candidates in a given arithmetic.
+def open_fast_copy(model: Model, precision: str, masking: Masking) -> FastCopy:
+    """Return a model's copy that is already in use, or else a new copy.
 
-    Nothing is converted or checked here. See `choose_ranking_precision` for the check.
-
-    The result shares its weights with `model`, which is not changed. It is `model` itself if that
-    has the requested copy already.
+    The trial of the fills and the audit's own run thus convert the model only once. Nothing is
+    converted or checked here. See `choose_ranking_precision` for the check.
     """
-    if model.ranking == precision and model.get_fast_copy(masking):
-        return model
-    return model.with_fast_copy(FastCopy(model.with_fast_copy(None), precision, masking))
+    key = (id(model), precision, isinstance(masking, TokenDrop))
+    return _COPIES_IN_USE.setdefault(key, FastCopy(model, precision, masking))
 
 
 @dataclass(frozen=True)
 class ReducedPrecisionQuery:
-    """A query for approximate outputs, which must be confirmed before they are reported.
-
-    The model itself answers if it has no fast copy for the game's masking.
-    """
+    """A query for approximate outputs, which must be confirmed before they are reported."""
 
     coalitions: Coalitions
 
-    @property
-    def sets(self) -> int:
-        """The number of coalitions. Each counts as a whole forward pass."""
-        return self.coalitions.sets
-
-    def at(self, context: GameContext) -> Request:
-        """Return the usual request for the coalitions, with a program that runs the fast copy."""
+    def build_request(self, context: GameContext, fast_copy: FastCopy) -> Request:
+        """Return the usual request for the coalitions, with a program that runs a fast copy."""
         request = context.request(self.coalitions)
-        program = ReducedPrecisionProgram(cast(CoalitionProgram, request.program))
-        return replace(request, program=program)
+        program = cast(CoalitionProgram, request.program)
+        return replace(request, program=ReducedPrecisionProgram(program, weakref.ref(fast_copy)))
 
 
 @dataclass(frozen=True)
 class ReducedPrecisionProgram(ProgramWrapper):
-    """A wrapper that runs a coalition program on the fast copy of the model, if it has one."""
+    """A wrapper that runs a coalition program on a fast copy of the model.
+
+    The reference is weak, because the engine remembers its programs after their run has ended.
+    """
 
     program: CoalitionProgram
+    fast_copy: weakref.ref[FastCopy]
 
     def launch(
         self, model: Model, pieces: list[CoalitionRows], count_forwards: ForwardCounter
     ) -> Any:
-        """Launch the wrapped program with the copy that serves its masking, or with the model."""
-        if fast_copy := model.get_fast_copy(self.program.masking):
+        """Launch the wrapped program with the copy if it serves the masking, or with the model."""
+        fast_copy = self.fast_copy()
+        if fast_copy and fast_copy.serves(self.program.masking):
             model = fast_copy.load()
         return self.program.launch(model, pieces, count_forwards)

@@ -4,7 +4,7 @@ A fast copy only proposes candidates. The original model confirms them and compu
 that is reported. A coroutine reaches the copy with a `ReducedPrecisionQuery`.
 
 copies:
-    `FastCopy`, and `attach_fast_copy`, which gives a model its copy.
+    `FastCopy`, and `open_fast_copy`, through which consecutive runs share a copy.
 selection:
     The trial that checks copies against the original and chooses one.
 int8, quantization, calibration:
@@ -13,14 +13,14 @@ half:
     Copies in bf16 or fp16, which PyTorch runs.
 """
 
-from .copies import FAST_PRECISIONS, FastCopy, attach_fast_copy
+from .copies import FAST_PRECISIONS, FastCopy, open_fast_copy
 from .selection import Choice, choose_ranking_precision, is_worth_a_copy
 
 __all__ = [
     "FAST_PRECISIONS",
     "Choice",
     "FastCopy",
-    "attach_fast_copy",
     "choose_ranking_precision",
     "is_worth_a_copy",
+    "open_fast_copy",
 ]

@@ -19,22 +19,22 @@ import torch
 from torch import Tensor
 
 from ...core.components import compute_fingerprint
+from ...core.system.devices import has_native_bf16, read_cpu_capabilities
 from ...core.system.files import write_atomically
 from ...core.system.torch_state import use_one_thread
 from ...errors import UsageError
+from ...inference.engine import Engine
+from ...inference.game import Coalitions
+from ...inference.game.session import EngineCoroutine, ImageSession
+from ...inference.masking import ImageCoalitions, Masking
+from ...inference.masking.token_drop import TokenDrop
+from ...inference.players import View
+from ...inference.players.patch_grid import PatchGrid
 from ...models import Model
 from ...models.questions import QuestionNetwork
-from ..engine import Engine
-from ..game import Coalitions
-from ..game.session import EngineCoroutine, ImageSession
-from ..masking import ImageCoalitions, Masking
-from ..masking.token_drop import TokenDrop
-from ..players import View
-from ..players.patch_grid import PatchGrid
 from .calibration import draw_synthetic_image
 from .copies import FastCopy
 from .features import count_flops
-from .half import has_native_bf16, read_cpu_capabilities
 from .int8 import get_cache_stem, has_native_int8
 
 logger = logging.getLogger(__name__)

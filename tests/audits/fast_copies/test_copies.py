@@ -12,16 +12,16 @@ import torch
 from torch import nn
 
 from pixel_quorum.attribution.metrics.sanity import shuffle_model_weights
-from pixel_quorum.errors import UsageError
-from pixel_quorum.inference.fast_copies import (
+from pixel_quorum.audits.fast_copies import (
     FastCopy,
-    attach_fast_copy,
     choose_ranking_precision,
     int8,
     is_worth_a_copy,
+    open_fast_copy,
     selection,
 )
-from pixel_quorum.inference.fast_copies.half import plan_call_sizes
+from pixel_quorum.audits.fast_copies.half import plan_call_sizes
+from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.masking.blur import Blur
 from pixel_quorum.inference.masking.token_drop import TokenDrop
 from pixel_quorum.inference.masking.zero import Zero
@@ -168,11 +168,11 @@ def test_the_cache_key_follows_the_weights_the_code_and_the_normalisation(cnn):
 
 
 def test_a_copy_serves_only_its_own_weights_and_kind_of_masking(cnn):
-    model = attach_fast_copy(cnn, "bf16", Zero())
-    assert (cnn.ranking, model.ranking) == ("fp32", "bf16")
-    assert attach_fast_copy(model, "bf16", Blur()) is model
-    assert model.get_fast_copy(Blur()) and not model.get_fast_copy(TokenDrop())
-    assert not shuffle_model_weights(model, 0).get_fast_copy(Zero())
+    fast_copy = open_fast_copy(cnn, "bf16", Zero())
+    assert open_fast_copy(cnn, "bf16", Blur()) is fast_copy
+    assert fast_copy.serves(Blur()) and not fast_copy.serves(TokenDrop())
+    assert open_fast_copy(cnn, "bf16", TokenDrop()) is not fast_copy
+    assert open_fast_copy(shuffle_model_weights(cnn, 0), "bf16", Zero()) is not fast_copy
 
 
 def test_tiny_models_and_tiny_runs_are_not_worth_a_copy(cnn):
@@ -266,7 +266,7 @@ def test_the_error_ignores_what_all_candidates_share():
 @pytest.mark.thorough
 def test_onnx_runtime_leaves_no_telemetry_files_and_no_variable(tmp_path):
     code = (
-        "import os; from pixel_quorum.inference.fast_copies.int8 import has_native_int8; "
+        "import os; from pixel_quorum.audits.fast_copies.int8 import has_native_int8; "
         "has_native_int8(); assert 'ORT_DISABLE_TELEMETRY' not in os.environ"
     )
     env = {name: value for name, value in os.environ.items() if not name.startswith("ORT_")}
