@@ -17,16 +17,14 @@ a table of predictions, model.weights names the new table. See docs/regression-c
 """
 
 import sys
-from typing import Any
 
 from pixel_quorum.core.components.limits import check_limits
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.job_schemas import PromotionConfig, ReevaluateConfig
 
 
 @entry_point("reevaluate", ReevaluateConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: ReevaluateConfig) -> None:
     """Promote a run to a baseline, or evaluate a checkpoint and compare it with a baseline.
 
     The exit status is 3 for a regression, and 4 for an inconclusive result.
@@ -34,12 +32,11 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.reevaluation.promotion import promote_baseline
     from pixel_quorum.reevaluation.run import check_checkpoint
 
-    config = read_options(ReevaluateConfig, settings)
     if config.promote:
-        check_limits(settings, schema=PromotionConfig)
-        promote_baseline(settings)
+        check_limits({"baselines": config.baselines}, schema=PromotionConfig)
+        promote_baseline(config)
         return
-    sys.exit(check_checkpoint(settings).exit_status)
+    sys.exit(check_checkpoint(config).exit_status)
 
 
 if __name__ == "__main__":

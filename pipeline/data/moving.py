@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple
 
 from .archive_names import is_pipe
 from .locations import to_local_path
@@ -73,13 +73,6 @@ class MovedFiles:
     images: Any = None
     dataset: Mapping[str, Any] = field(default_factory=dict)
     masks: str | None = None
-
-    @classmethod
-    def from_command(cls, command: Mapping[str, Any]) -> Self:
-        """Read the settings of `reevaluate`."""
-        files = {name: path for name, path in command.get("dataset", {}).items() if path}
-        masks = command.get("masks", {}).get("folder")
-        return cls(images=command.get("shards"), dataset=files, masks=masks)
 
     def update_dataset(self, dataset: Mapping[str, Any]) -> dict[str, Any]:
         """Copy the settings of a dataset with the new locations."""

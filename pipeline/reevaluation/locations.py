@@ -10,7 +10,7 @@ import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import chdir, contextmanager
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
@@ -19,9 +19,11 @@ from ..core.storage import Storage
 from ..core.storage.provenance import StoredSettings
 from ..core.system.fact_lines import print_facts
 from ..curves.rows import CURVES
+from ..data.moving import MovedFiles
 from ..data.run_images import MOVED_ADVICE
 from ..errors import UsageError
 from ..models.saved_program import PROGRAM_PLUGIN
+from ..runtime.config.job_schemas import ReevaluateConfig
 from .baselines import Baseline
 from .predictions import Predictions
 
@@ -32,27 +34,28 @@ _PATH_PATTERN = re.compile(r"(local-dir:)?([^:]+)(:(?![/:]).*)?")
 
 @contextmanager
 def enter_baseline_directory(
-    settings: dict[str, Any], baseline: Baseline
-) -> Iterator[tuple[dict[str, Any], Baseline]]:
+    config: ReevaluateConfig, baseline: Baseline
+) -> Iterator[tuple[ReevaluateConfig, Baseline]]:
     """Enter the baseline's directory if this one lacks its files, and keep the user's paths."""
-    directory = _find_directory(settings, baseline)
+    directory = _find_directory(config, baseline)
     if directory is None:
-        yield settings, baseline
+        yield config, baseline
         return
     print_facts(f"The baseline's relative paths are read from {directory}.")
-    outputs = {name: Storage(settings[name]).location() for name in ("out", "history", "baselines")}
-    inputs = {name: _make_absolute(settings[name]) for name in ("shards", "dataset", "masks")}
-    model = {
-        name: _make_absolute(value) if _is_model_file(name, value) else value
-        for name, value in settings["model"].items()
-    }
+    located = _resolve_paths(config)
     baseline = replace(baseline, run=Storage(baseline.run).location())
     sys.path.append(str(directory))
     try:
         with chdir(directory):
-            yield settings | outputs | inputs | {"model": model}, baseline
+            yield located, baseline
     finally:
         sys.path.remove(str(directory))
+
+
+def get_moved_files(config: ReevaluateConfig) -> MovedFiles:
+    """Return the new locations that a check gives for the inputs of its baseline."""
+    files = {name: path for name, path in asdict(config.dataset).items() if path}
+    return MovedFiles(images=config.shards, dataset=files, masks=config.masks.folder)
 
 
 @contextmanager
@@ -68,16 +71,32 @@ def advise_moved_images() -> Iterator[None]:
         raise
 
 
-def _find_directory(settings: Mapping[str, Any], baseline: Baseline) -> Path | None:
+def _resolve_paths(config: ReevaluateConfig) -> ReevaluateConfig:
+    """Make the user's paths absolute, so that they also hold in another directory."""
+    return replace(
+        config,
+        out=Storage(config.out).location(),
+        history=Storage(config.history).location(),
+        baselines=Storage(config.baselines).location(),
+        shards=_make_absolute(config.shards),
+        dataset=replace(config.dataset, **_make_absolute(asdict(config.dataset))),
+        masks=replace(config.masks, folder=_make_absolute(config.masks.folder)),
+        model={
+            name: _make_absolute(value) if _is_model_file(name, value) else value
+            for name, value in config.model.items()
+        },
+    )
+
+
+def _find_directory(config: ReevaluateConfig, baseline: Baseline) -> Path | None:
     """Return a directory that has the baseline's files of this directory, and further ones.
 
     The working directory may be unknown, so those above the run are tried too.
     """
-    stored_settings = _read_stored_settings(baseline, settings["plugins"])
-    patterns = {
-        path for x in stored_settings for path in _iter_inputs(x.command_settings, settings)
-    }
-    patterns |= {f"{name}{suffix}" for name in settings["plugins"] for suffix in ("", ".py")}
+    stored_settings = _read_stored_settings(baseline, config.plugins)
+    replaced = _list_replaced_settings(get_moved_files(config), config.model)
+    patterns = {path for stored in stored_settings for path in _iter_inputs(stored, replaced)}
+    patterns |= {f"{name}{suffix}" for name in config.plugins for suffix in ("", ".py")}
     recorded = (stored.working_directory for stored in reversed(stored_settings))
     run = Storage(baseline.run)
     above_run = Path(run.location()).parents if run.is_local else ()
@@ -88,7 +107,7 @@ def _find_directory(settings: Mapping[str, Any], baseline: Baseline) -> Path | N
         most = _select_existing(patterns, Path.cwd())
     for directory in dict.fromkeys([*map(Path, filter(None, recorded)), *above_run]):
         found = _select_existing(patterns, directory)
-        if found > most and _is_trusted(directory, settings["plugins"]):
+        if found > most and _is_trusted(directory, config.plugins):
             chosen, most = directory, found
     return chosen
 
@@ -101,17 +120,20 @@ def _read_stored_settings(baseline: Baseline, plugins: Sequence[str]) -> list[St
     return [Predictions.from_reference(reference).stored] if reference else []
 
 
-def _iter_inputs(config: Mapping[str, Any], settings: Mapping[str, Any]) -> Iterator[str]:
-    """Yield the stored values that may be relative paths, unless the check replaces them."""
-    replaced = {
-        "dataset": ["name", "split", "keys", *(["path", "shards"] if settings["shards"] else [])],
-        "model": ["label"],
-        "metrics": ["folder"] if settings["masks"]["folder"] else [],
+def _list_replaced_settings(moved: MovedFiles, model: Mapping[str, Any]) -> dict[str, list[str]]:
+    """List for each group of stored settings the names that cannot be inputs of the check."""
+    locations = ["path", "shards"] if moved.images else []
+    return {
+        "dataset": ["name", "split", "keys", *locations, *moved.dataset],
+        "model": ["label", *(name for name, value in model.items() if value)],
+        "metrics": ["folder"] if moved.masks else [],
     }
-    for section in ("dataset", "model"):
-        replaced[section] += [name for name, value in settings[section].items() if value]
+
+
+def _iter_inputs(stored: StoredSettings, replaced: Mapping[str, Sequence[str]]) -> Iterator[str]:
+    """Yield the stored values that may be relative paths, unless the check replaces them."""
     for section in INPUT_SETTINGS:
-        value = config.get(section)
+        value = stored.command_settings.get(section)
         if section == "metrics":
             value = next(iter((value or {}).values()), None)  # A file stores only its own metric.
         for text in _iter_texts(value, replaced.get(section, [])):

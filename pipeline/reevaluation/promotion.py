@@ -8,7 +8,6 @@ from typing import Any
 
 from ..analysis.statistics.label_fit import check_stored_labels
 from ..audits.findings.manifest import read_manifest
-from ..core.components.options import read_options
 from ..core.storage import RunDir, Storage, open_rows
 from ..core.storage.gaps import lacks_rows
 from ..core.storage.parts import find_distinct_rows
@@ -34,14 +33,13 @@ from .history import HistoryRecord, find_latest_record, read_history
 from .verdicts import MIN_IMAGES, WORST_FIRST
 
 
-def promote_baseline(settings: dict[str, Any]) -> None:
+def promote_baseline(config: ReevaluateConfig) -> None:
     """Make the name `baseline` point to a copy of the rows in `out`, and print the new pointer.
 
     `where` selects the rows, which must have a single configuration. Without it, the checkpoint
     that was re-evaluated last in `out` is promoted, or else the whole run. A checkpoint that was
     checked there needs a verdict that `accept` allows.
     """
-    config = read_options(ReevaluateConfig, settings)
     with _lock_run(Storage(config.out), config.lock.wait_s):
         _promote(config)
 

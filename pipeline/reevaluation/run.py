@@ -16,7 +16,6 @@ from ..analysis.statistics.units import iter_image_names
 from ..audits.repair.retests import WEIGHTS_DIGITS, Checkpoint, Reference, retest_checkpoint
 from ..audits.verdict.prediction_import import import_predictions
 from ..core.components import limits
-from ..core.components.options import read_options
 from ..core.components.run_settings import EXECUTION_SETTINGS
 from ..core.components.user_code.functions import admit_stored_functions, iter_function_settings
 from ..core.storage import RunDir, Storage
@@ -26,7 +25,6 @@ from ..core.system.hidden_settings import restore_settings
 from ..curves.rows import CURVES
 from ..curves.run import resolve_orders
 from ..data.listings import SELECTION_SETTINGS
-from ..data.moving import MovedFiles
 from ..errors import UsageError
 from ..models.prediction_table import is_prediction_table
 from ..models.saved_program import PROGRAM_PLUGIN
@@ -69,7 +67,7 @@ from .history import (
     find_latest_record,
     read_history,
 )
-from .locations import advise_moved_images, enter_baseline_directory
+from .locations import advise_moved_images, enter_baseline_directory, get_moved_files
 from .predictions import Predictions
 from .promotion import check_baseline_labels, check_run_is_finished
 from .report import build_verdict_section, write_page
@@ -81,32 +79,30 @@ from .verdicts import PASS
 IMAGE_LIST_FILE = "pinned.txt"
 
 
-def check_checkpoint(settings: dict[str, Any]) -> RegressionCheckResult:
+def check_checkpoint(config: ReevaluateConfig) -> RegressionCheckResult:
     """Compute a checkpoint's missing rows, compare them with the baseline, and print the result."""
-    config = read_options(ReevaluateConfig, settings)
     with ExitStack() as stack:
         facts = stack.enter_context(withhold_facts())  # They repeat those of the baseline.
         with translate_write_errors(config.out):
             stack.enter_context(_withdraw_previous_verdict(config))
-        tracking.check_tracker_available(settings)
+        tracking.check_tracker_available(asdict(config))
         baseline = load_baseline(
             config.baselines, config.baseline, CURVES, config.where, config.plugins
         )
-        located, baseline = stack.enter_context(enter_baseline_directory(settings, baseline))
+        located, baseline = stack.enter_context(enter_baseline_directory(config, baseline))
         stack.enter_context(advise_moved_images())
-        baseline = replace(baseline, moved=MovedFiles.from_command(located))
+        baseline = replace(baseline, moved=get_moved_files(located))
         if not baseline.promoted:
             check_run_is_finished(baseline)
         compare = _compare_curves if baseline.fingerprints else _compare_findings
         check = compare(located, baseline)
         check.document["facts"] = Text("\n".join(facts), Output.PAGE)
-        located_config = read_options(ReevaluateConfig, located)
-        earlier = read_history(located_config.history)
+        earlier = read_history(located.history)
         times = CheckTimes.find(earlier, check.result.checkpoint.weights)
-        check = _add_age(located_config, check, times)
-        history, is_new = _save_check(located_config, check, times.now)
+        check = _add_age(located, check, times)
+        history, is_new = _save_check(located, check, times.now)
     if is_new:
-        log_history(settings, history)
+        log_history(asdict(config), history)
     print(check.result.to_text(find_latest_record(earlier)))
     print(f"report: {config.out.rstrip('/')}/report/reevaluation.html")
     return check.result
@@ -169,10 +165,9 @@ def _withdraw_previous_verdict(config: ReevaluateConfig) -> Iterator[None]:
         raise
 
 
-def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> Check:
+def _compare_curves(config: ReevaluateConfig, baseline: Baseline) -> Check:
     """Evaluate the checkpoint as the baseline was, repeat any findings, and compare the two."""
-    config = read_options(ReevaluateConfig, settings)
-    evaluations = list_checkpoint_evaluations(settings, baseline)
+    evaluations = list_checkpoint_evaluations(config, baseline)
     evaluation = evaluations[0]
     _admit_baseline_functions(evaluations, baseline)
     check_baseline_heatmaps(baseline, config.plugins)
@@ -221,7 +216,7 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> Check:
     print_failed_rows(outcome)
     check_baseline_cells(baseline, outcome.scope.open(evaluation["out"], CURVES))
     if tests_shortcuts and reference and reference.list_findings():
-        retest = _retest(settings, reference, evaluation["model"], with_predictions=False)
+        retest = _retest(config, baseline, reference, evaluation["model"], with_predictions=False)
         check_inputs = replace(check_inputs, retest=retest)
     return compare_with_baseline(config, baseline, outcome.scope, check_inputs)
 
@@ -257,9 +252,8 @@ def _admit_baseline_functions(evaluations: list[dict[str, Any]], baseline: Basel
     admit_stored_functions(evaluations, baseline.open_rows(CURVES))
 
 
-def _compare_findings(settings: dict[str, Any], baseline: Baseline) -> Check:
+def _compare_findings(config: ReevaluateConfig, baseline: Baseline) -> Check:
     """Compare the shortcuts and the predictions with those of a baseline that has no curves."""
-    config = read_options(ReevaluateConfig, settings)
     reference = Reference.load(baseline.run, baseline.weights, config.plugins)
     if reference is None:
         raise UsageError(
@@ -275,7 +269,7 @@ def _compare_findings(settings: dict[str, Any], baseline: Baseline) -> Check:
     table_notes = []
     if is_prediction_table(model):
         table = import_predictions(
-            {**settings, "dataset": dataset, "model": model}, has_baseline=True
+            asdict(config) | {"dataset": dataset, "model": model}, has_baseline=True
         )
         print_facts(table.reading)
         model, table_notes = table.model, table.warnings
@@ -288,8 +282,8 @@ def _compare_findings(settings: dict[str, Any], baseline: Baseline) -> Check:
         config.label_check,
     )
     if table_notes:  # An image without a prediction is reported as not compared.
-        settings = {**settings, "max_failed": 1.0}
-    retest = _retest(settings, reference, matched["model"], with_predictions=True)
+        config = replace(config, max_failed=1.0)
+    retest = _retest(config, baseline, reference, matched["model"], with_predictions=True)
     check_inputs = CheckInputs(
         before=before,
         dataset=dataset,
@@ -301,31 +295,41 @@ def _compare_findings(settings: dict[str, Any], baseline: Baseline) -> Check:
 
 
 def _retest(
-    settings: dict[str, Any],
+    config: ReevaluateConfig,
+    baseline: Baseline,
     reference: Reference,
     model_settings: Mapping[str, Any],
     *,
     with_predictions: bool,
 ) -> Checkpoint | None:
     """Let the workers repeat the tests of the baseline's findings on the checkpoint."""
+    execution = _select_execution_settings(config)
     with (
-        listen_for_stop(settings) as stop,
+        listen_for_stop(execution) as stop,
         RunSession("repair", stop, record=lambda *_: None, record_scope=False) as session,
     ):
         return retest_checkpoint(
-            reference, session, settings, model_settings, with_predictions=with_predictions
+            reference,
+            session,
+            execution,
+            model_settings,
+            moved=baseline.moved,
+            with_predictions=with_predictions,
         )
 
 
+def _select_execution_settings(config: ReevaluateConfig) -> dict[str, Any]:
+    """Return the settings that say where and how the rows of a check are computed."""
+    return {name: value for name, value in asdict(config).items() if name in EXECUTION_SETTINGS}
+
+
 def list_checkpoint_evaluations(
-    settings: dict[str, Any], baseline: Baseline
+    config: ReevaluateConfig, baseline: Baseline
 ) -> list[dict[str, Any]]:
     """Derive the settings that evaluate the new checkpoint in the same way as the baseline.
 
     This also writes the list of the baseline's images to `<out>/pinned.txt`.
     """
-    config = read_options(ReevaluateConfig, settings)
-    baseline = replace(baseline, moved=MovedFiles.from_command(settings))
     stored = list_baseline_evaluations(baseline, baseline.open_rows(CURVES), config.plugins)
     run = Storage(config.out)
     run.write(run.path(IMAGE_LIST_FILE), format_image_list(baseline, CURVES).encode())
@@ -334,7 +338,7 @@ def list_checkpoint_evaluations(
     dataset["keys"] = f"{config.out.rstrip('/')}/{IMAGE_LIST_FILE}"
     # The defaults fill in the settings that the baseline's release did not have yet.
     defaults = asdict(CurvesConfig())
-    changes = {name: settings[name] for name in EXECUTION_SETTINGS} | {
+    changes = _select_execution_settings(config) | {
         "label_check": "skip",  # `match_baseline` runs the check.
         "until": defaults["until"],
         "model": override_model(stored[0]["model"], config.model),

@@ -274,7 +274,7 @@ def test_a_lenient_check_fails_only_if_it_lacks_rows(monkeypatch, n_images, opti
     values_n = np.zeros(n_images)
     quantity = Quantity(kind="auc", subject="ours", tolerance=0.02, values_n=values_n, **options)
     result = build_result(SimpleNamespace(name="main"), None, [decide_quantity(quantity, RULE)])
-    monkeypatch.setattr("pixel_quorum.reevaluation.run.check_checkpoint", lambda settings: result)
+    monkeypatch.setattr("pixel_quorum.reevaluation.run.check_checkpoint", lambda config: result)
     assert run_job_inline("reevaluate", "baseline=main", "out=nightly") == status
     assert result.verdict == "inconclusive"
     assert (b"<failure" in result.to_junit()) == bool(status)

@@ -135,12 +135,13 @@ def retest_checkpoint(
     command: Mapping[str, Any],
     model_settings: Mapping[str, Any],
     *,
+    moved: MovedFiles,
     with_predictions: bool,
 ) -> Checkpoint | None:
     """Repeat all tests of a reference's findings with other weights, on the same edited images.
 
-    `session` runs the study `repair`. `command` has the settings `out`, `shards` and
-    `EXECUTION_SETTINGS`. `with_predictions` classifies the baseline's unedited images too. The
+    `session` runs the study `repair`. `command` has the `EXECUTION_SETTINGS`, and `moved` the new
+    locations of the inputs. `with_predictions` classifies the baseline's unedited images too. The
     result is also added to `CHECKPOINTS_FILE`, and is None if there is nothing to do. RunError is
     raised if the work is stopped, or if the images of a finding can no longer be read.
     """
@@ -149,7 +150,6 @@ def retest_checkpoint(
     def build_settings(source: FindingsSource) -> dict[str, Any]:
         """Return the settings of a step about one search, for the new checkpoint."""
         settings = source.build_settings(directory.out, command)
-        moved = MovedFiles.from_command(command)
         return settings | {
             "model": model_settings,
             "dataset": moved.update_dataset(settings["dataset"]),
