@@ -28,7 +28,7 @@ from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.data.shard_index import ShardIndex
 from pixel_quorum.runtime.run import schedule
 from pixel_quorum.runtime.run.driver import Driver
-from pixel_quorum.runtime.run.request import Request
+from pixel_quorum.runtime.run.request import RunRequest
 from pixel_quorum.runtime.run.reuse.worklist import Worklist
 from pixel_quorum.runtime.run.schedule import ActorReport
 from pixel_quorum.runtime.run.settings import ClusterSettings
@@ -95,7 +95,7 @@ def build_worklist(n_images: int) -> Worklist:
     """Build the worklist of a new run that needs eight rows for each image."""
     variants = ("insertion", "deletion")
     results = [Result(key=x, method=x, fingerprint=x, variants=variants) for x in "abcd"]
-    request = Request(results=tuple(results), images=list(generate_shard_indexes(n_images)))
+    request = RunRequest(results=tuple(results), images=list(generate_shard_indexes(n_images)))
     committed = CommittedIndex(len(request.rows), {})
     balance = subtract_stored_rows(RunDir("", CURVES), request.requested, committed)
     work = SimpleNamespace(kind=CURVES, estimate_forwards=lambda *_: 1)

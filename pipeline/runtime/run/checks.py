@@ -13,7 +13,7 @@ from ...studies.base.catalogue import MAIN_STUDY
 from ...studies.base.statement import state_work
 from ...studies.base.work import Work
 from .driver_model import DriverModel
-from .request import Request, build_request
+from .request import RunRequest, build_request
 from .settings import RunOptions
 from .user_code.examination_sites import Sites
 from .user_code.examiner import Examiner
@@ -25,7 +25,7 @@ LABEL_CHECK_SAMPLES = 3
 
 def build_checked_request(
     work: Work, settings: Settings, sites: Sites, model: DriverModel
-) -> Request:
+) -> RunRequest:
     """Test a work's settings, choose its images, and test its files and its assumptions."""
     _try_settings(work, settings, sites)
     images = _select_images(work, read_options(RunOptions, settings).dataset)

@@ -27,7 +27,7 @@ from ...core.storage.writer import iter_staged_paths
 from ...errors import UsageError
 from ...studies.base.result import Result, group_by_scoring
 from .deciding_metric import DecidingMetric, choose_deciding_metric
-from .request import Request
+from .request import RunRequest
 from .settings import RunOptions, UntilOptions
 from .stopping import StopSignal
 
@@ -39,7 +39,7 @@ MAX_CHECK_TIME_FRACTION = 0.1
 """The largest fraction of the wall time that may go into reading rows and testing."""
 
 
-def choose_tested_results(request: Request) -> tuple[list[Result], DecidingMetric]:
+def choose_tested_results(request: RunRequest) -> tuple[list[Result], DecidingMetric]:
     """Return the results of the metric and the masking that decide, and the name of these."""
     settings = request.settings
     question = read_options(DecisionQuestion, read_options(RunOptions, settings).until or {})
@@ -57,7 +57,7 @@ class EarlyStopping:
     request must have both methods that `until` names; see `conf/until/never.yaml`.
     """
 
-    def __init__(self, run: RunDir, request: Request, stop: StopSignal):
+    def __init__(self, run: RunDir, request: RunRequest, stop: StopSignal):
         self.run = run
         self.stop = stop
         until = read_options(RunOptions, request.settings).until or {}

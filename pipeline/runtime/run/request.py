@@ -35,7 +35,7 @@ class CodeTrial(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Request:
+class RunRequest:
     """Everything that a run asks of a run directory: each of the `results` for each image.
 
     Attributes:
@@ -111,11 +111,11 @@ class Request:
 
 def build_request(
     work: Work, settings: Settings, images: Sequence[ShardSelection], statement: str = ""
-) -> Request:
+) -> RunRequest:
     """Request the results of any study's work. `UserCode.add_versions` adds the user's code."""
     from ...studies.base.work.provenance import describe_class_names
 
-    return Request(
+    return RunRequest(
         results=tuple(work.list_results()),
         images=images,
         settings=settings,

@@ -22,7 +22,7 @@ from .driver_model import DriverModel
 from .errors import translate_write_errors
 from .gpu_trial import GpuTrials
 from .outcome import Outcome, merge_outcomes
-from .request import Request, build_request
+from .request import RunRequest, build_request
 from .reuse.current_rows import CurrentRows
 from .reuse.fingerprint_cache import compute_cache_key, load_cached_request, save_cached_request
 from .reuse.locked_directory import LockedDirectory, SettingsRecorder
@@ -70,7 +70,7 @@ class StudyRuns:
     announces_work: bool = False
     chooses_slices: bool = False
     outcomes: list[Outcome] = field(default_factory=list)
-    requests_by_out: dict[str, list[Request]] = field(default_factory=dict)
+    requests_by_out: dict[str, list[RunRequest]] = field(default_factory=dict)
 
     def open_directory(self, out: str) -> RunDir:
         """Open the run directory `out` for reading and writing this study's kind of rows."""
@@ -98,7 +98,7 @@ class Run:
     computed: list[Outcome] = field(default_factory=list)
 
     @property
-    def request(self) -> Request:
+    def request(self) -> RunRequest:
         """The results and the images that the run asks for."""
         return self.rows.request
 
@@ -370,7 +370,9 @@ class RunSession(ExitStack):
         )
         return merge_outcomes(self.study.outcomes, sum(counts_by_out, RowCounts()))
 
-    def _build_request(self, study: StudyRuns, settings: Settings) -> tuple[Work, Request, Sites]:
+    def _build_request(
+        self, study: StudyRuns, settings: Settings
+    ) -> tuple[Work, RunRequest, Sites]:
         """Load the model, and build the work of a run and its checked request."""
         from .checks import build_checked_request  # It imports PyTorch.
 
@@ -383,8 +385,8 @@ class RunSession(ExitStack):
         return work, build_checked_request(work, settings, sites, self.model), sites
 
     def _rebuild_request(
-        self, settings: Settings, work: Work, request: Request
-    ) -> tuple[Work, Request]:
+        self, settings: Settings, work: Work, request: RunRequest
+    ) -> tuple[Work, RunRequest]:
         """Return the work and the request for settings that hold the resolved facts."""
         from ...studies.base.statement import state_work
 
@@ -439,8 +441,8 @@ class RunSession(ExitStack):
             code.run_trials(trials, settings, work, sites)
 
     def _settle(
-        self, settle: registry.Settler, directory: RunDir, work: Work, request: Request
-    ) -> tuple[Work, Request]:
+        self, settle: registry.Settler, directory: RunDir, work: Work, request: RunRequest
+    ) -> tuple[Work, RunRequest]:
         """Let a study decide a setting that depends on the stored rows or on the workers."""
 
         def list_devices() -> set[str]:
@@ -454,7 +456,7 @@ class RunSession(ExitStack):
             self.model.announced_choice = settled.choice
         return settled.work, build_request(settled.work, settled.settings, request.images)
 
-    def _open_rows(self, directory: RunDir, request: Request) -> CurrentRows:
+    def _open_rows(self, directory: RunDir, request: RunRequest) -> CurrentRows:
         """Pair a request with the locked run directory."""
         request = replace(
             request,
@@ -464,7 +466,7 @@ class RunSession(ExitStack):
         return CurrentRows(self._locked.open_reader(directory), request, _log)
 
     def _open_finished_rows(
-        self, directory: RunDir, cached: Request, settings: Settings, data: Shards
+        self, directory: RunDir, cached: RunRequest, settings: Settings, data: Shards
     ) -> CurrentRows | None:
         """Return the rows of a cached request, unless it may have work. This takes the lock."""
         if cached.split_stamp and cached.split_stamp != stamp_split(data):

@@ -23,7 +23,7 @@ from ....core.storage.versions import RowVersion, VersionRecord
 from ....core.storage.writer import recover_staging
 from ....errors import RunError, UsageError
 from ..errors import translate_write_errors
-from ..request import Request
+from ..request import RunRequest
 from . import steps
 from .reconcile import Moment, reconcile
 from .stamps import ShardStamps
@@ -40,7 +40,7 @@ UNKNOWN_VERSION = "unknown"
 class CurrentRows:
     """Reconciles one request with a run directory, whose lock the caller must hold."""
 
-    def __init__(self, reader: StateReader, request: Request, log: Callable[[str], None]):
+    def __init__(self, reader: StateReader, request: RunRequest, log: Callable[[str], None]):
         self.request = request
         self._reader = reader
         self._run = reader.run

@@ -30,7 +30,7 @@ from ....core.system.reference_location import get_reference_location
 from ....core.system.training_files import read_options_beside
 from ....data import build_dataset
 from ....studies.base.result import Result
-from ..request import Request
+from ..request import RunRequest
 from ..settings import UntilOptions
 
 logger = logging.getLogger(__name__)
@@ -101,7 +101,7 @@ def describe_installation() -> list[object]:
     return [platform.python_version(), _list_source_files(), _list_installed_packages()]
 
 
-def load_cached_request(storage: Storage, cache_key: str | None) -> Request | None:
+def load_cached_request(storage: Storage, cache_key: str | None) -> RunRequest | None:
     """Look up the request of an earlier successful run, without its images and its settings."""
     # A broken directory is reported when the run first writes to it.
     with suppress(OSError, KeyError, TypeError):
@@ -110,11 +110,11 @@ def load_cached_request(storage: Storage, cache_key: str | None) -> Request | No
             Result(**x | {"variants": tuple(x["variants"]), "draws": tuple(x["draws"])})
             for x in entry["results"]
         )
-        return Request(**entry | {"results": tuple(results)})
+        return RunRequest(**entry | {"results": tuple(results)})
     return None
 
 
-def save_cached_request(storage: Storage, cache_key: str | None, request: Request) -> None:
+def save_cached_request(storage: Storage, cache_key: str | None, request: RunRequest) -> None:
     """Add a request to the cache. If that fails, the next command simply loads the model.
 
     An existing entry with this key is kept, unless the split has changed. Errors are logged and not

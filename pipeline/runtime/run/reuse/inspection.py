@@ -10,7 +10,7 @@ from ....core.storage.provenance import StoredSettings
 from ....errors import UsageError
 from ....studies.base import registry
 from ....studies.base.work import Work
-from ..request import Request
+from ..request import RunRequest
 from ..settings import RunOptions
 from ..user_code.examination_sites import Sites
 from ..user_code.examiner import Examiner
@@ -32,7 +32,7 @@ class Inspector:
     options: RunOptions
     sites: Sites
 
-    def answer(self, question: steps.Step, request: Request, evidence: steps.Evidence) -> None:
+    def answer(self, question: steps.Step, request: RunRequest, evidence: steps.Evidence) -> None:
         """Add the answer to a question to the evidence."""
         match question:
             case steps.AskTrials(key, method, fingerprint, explains):

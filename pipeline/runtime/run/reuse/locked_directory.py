@@ -21,7 +21,7 @@ from ....data.shards import Shards
 from ....data.summary import SUMMARY_FILE, state_images, summarize_dataset
 from ....studies.base.result import Result, group_by_scoring
 from ..errors import translate_write_errors
-from ..request import Request
+from ..request import RunRequest
 from ..settings import RunOptions
 from .current_rows import CurrentRows
 from .lock import Lock
@@ -60,7 +60,7 @@ class LockedDirectory(ExitStack):
         """Return the reader that all runs share for one kind of rows in this directory."""
         return self._readers.setdefault(run.kind.folder, StateReader(run))
 
-    def record_request(self, run: RunDir, request: Request, record: SettingsRecorder) -> None:
+    def record_request(self, run: RunDir, request: RunRequest, record: SettingsRecorder) -> None:
         """Record a run's settings and its request, after those of the session's earlier runs."""
         scorings = group_by_scoring(request.results)
         settings = [results[0].select_settings(request.settings) for results in scorings]
@@ -73,7 +73,7 @@ class LockedDirectory(ExitStack):
             with translate_write_errors(self.out):
                 self.scope.save_as_last(run)
 
-    def record_state(self, run: RunDir, request: Request, state: State) -> None:
+    def record_state(self, run: RunDir, request: RunRequest, state: State) -> None:
         """Put a request with its new state into the directory's record of all requests."""
         with translate_write_errors(self.out):
             recorded = self._requests.get(run.kind.folder) or load_requests(run)
@@ -117,5 +117,5 @@ class LockedDirectory(ExitStack):
     def _drop_estimates(self, error_type: object, *_: object) -> None:
         """Remove replaced estimates after the last run, unless an error has ended the command."""
         if error_type is None and self._results:
-            request = Request(results=tuple(self._results))
+            request = RunRequest(results=tuple(self._results))
             CurrentRows(self.open_reader(self._directory), request, self._log).drop_estimates()

@@ -12,13 +12,13 @@ from typing import Literal, NamedTuple
 from ....core.components.user_code.description import name_changed_parts
 from ....core.storage.versions import RowVersion
 from ....studies.base.result import Result
-from ..request import Request
+from ..request import RunRequest
 from . import steps
 from .steps import Evidence, Step
 from .stored_state import RowGroup, StoredState
 
 Moment = Literal["before_run", "after_patch", "after_stop", "after_run", "after_command"]
-Rule = Callable[[Request, StoredState, Evidence], Iterator[Step]]
+Rule = Callable[[RunRequest, StoredState, Evidence], Iterator[Step]]
 
 
 class Decision(NamedTuple):
@@ -29,7 +29,7 @@ class Decision(NamedTuple):
 
 
 def reconcile(
-    request: Request, stored: StoredState, evidence: Evidence, moment: Moment
+    request: RunRequest, stored: StoredState, evidence: Evidence, moment: Moment
 ) -> Decision:
     """Return the steps of the first rule that has any left. Later rules depend on their effect."""
     compute = [result for result in request.results if result.fingerprint in stored.missing]
@@ -39,7 +39,7 @@ def reconcile(
     return Decision([], compute)
 
 
-def shelve_other_versions(request: Request, stored: StoredState, _: Evidence) -> Iterator[Step]:
+def shelve_other_versions(request: RunRequest, stored: StoredState, _: Evidence) -> Iterator[Step]:
     """Shelve the rows of code with another source or result, also for other models and metrics."""
     requested = {result.fingerprint: result.version for result in request.results}
     revisions = {key: trial.revision for key, trial in request.trials.items()}
@@ -61,7 +61,7 @@ def shelve_other_versions(request: Request, stored: StoredState, _: Evidence) ->
         yield steps.Shelve(old, message="\n".join(lines))
 
 
-def restore_known_versions(request: Request, stored: StoredState, _: Evidence) -> Iterator[Step]:
+def restore_known_versions(request: RunRequest, stored: StoredState, _: Evidence) -> Iterator[Step]:
     """Restore shelved rows if the user's code is again as it was when they were computed."""
     for result in request.results:
         shelved = stored.restorable.get(result.fingerprint)
@@ -71,7 +71,7 @@ def restore_known_versions(request: Request, stored: StoredState, _: Evidence) -
             yield steps.Restore(shelved, message=text)
 
 
-def shelve_unusable_rows(request: Request, stored: StoredState, _: Evidence) -> Iterator[Step]:
+def shelve_unusable_rows(request: RunRequest, stored: StoredState, _: Evidence) -> Iterator[Step]:
     """Set aside the requested rows that may be wrong, although they have the right fingerprint."""
     unusable = {x for source in stored.sources for x in source.unusable_fingerprints}
     for result in request.results:
@@ -86,7 +86,7 @@ def shelve_unusable_rows(request: Request, stored: StoredState, _: Evidence) -> 
 
 
 def verify_untried_rows(
-    request: Request, stored: StoredState, evidence: Evidence
+    request: RunRequest, stored: StoredState, evidence: Evidence
 ) -> Iterator[Step]:
     """Compare the code with the usable rows and orders that were stored without a trial of it."""
     for result, new in _iter_usable_rows(request, stored):
@@ -107,7 +107,9 @@ def verify_untried_rows(
             yield steps.RecordVersion(confirmed)
 
 
-def record_requested_versions(request: Request, stored: StoredState, _: Evidence) -> Iterator[Step]:
+def record_requested_versions(
+    request: RunRequest, stored: StoredState, _: Evidence
+) -> Iterator[Step]:
     """Record the version of each result. After an edit of only its metric, it gets the orders."""
     for new in (result.version for result in request.results if result.version):
         old = stored.versions.get(new.fingerprint)
@@ -115,7 +117,9 @@ def record_requested_versions(request: Request, stored: StoredState, _: Evidence
             yield steps.RecordVersion(version, None if old else _find_lender(stored, new))
 
 
-def drop_patched_rows(request: Request, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+def drop_patched_rows(
+    request: RunRequest, stored: StoredState, evidence: Evidence
+) -> Iterator[Step]:
     """Drop the rows that are listed as falsified by a patch, once the process has no such patch."""
     methods = {
         result.order_fingerprint: result.method
@@ -131,7 +135,7 @@ def drop_patched_rows(request: Request, stored: StoredState, evidence: Evidence)
         yield steps.RecordPatched(stored.patched_orders.difference(methods))
 
 
-def drop_failed_rows(request: Request, stored: StoredState, _: Evidence) -> Iterator[Step]:
+def drop_failed_rows(request: RunRequest, stored: StoredState, _: Evidence) -> Iterator[Step]:
     """Drop the requested rows that have failed, if the request retries them."""
     requested = {result.fingerprint for result in request.results if request.retries_failed}
     failed = [x for x in stored.groups if x.fingerprint in requested and x.status != "ok"]
@@ -140,7 +144,7 @@ def drop_failed_rows(request: Request, stored: StoredState, _: Evidence) -> Iter
         yield steps.Drop(requested, "failed", message=text)
 
 
-def drop_stale_rows(request: Request, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+def drop_stale_rows(request: RunRequest, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
     """Compare doubtful rows with their samples, and drop the stale ones."""
     if comparison := evidence.comparison:
         yield steps.DropStale(comparison, message=comparison.describe())
@@ -149,7 +153,7 @@ def drop_stale_rows(request: Request, stored: StoredState, evidence: Evidence) -
         yield steps.AskSamples(doubtful, message=text)
 
 
-def refuse_patches(request: Request, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+def refuse_patches(request: RunRequest, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
     """Refuse to compute or to keep rows whose gradients a lasting patch falsifies."""
     may_be_patched = request.code or request.follows_user_code or stored.patched_orders
     methods = {
@@ -164,7 +168,7 @@ def refuse_patches(request: Request, stored: StoredState, evidence: Evidence) ->
         yield _refuse_patches(methods, evidence.patches)
 
 
-def refuse_late_patches(request: Request, _: StoredState, evidence: Evidence) -> Iterator[Step]:
+def refuse_late_patches(request: RunRequest, _: StoredState, evidence: Evidence) -> Iterator[Step]:
     """Drop the rows of a patch that appeared only during the run, because its code had no trial."""
     methods = {
         result.order_fingerprint: result.method
@@ -176,14 +180,14 @@ def refuse_late_patches(request: Request, _: StoredState, evidence: Evidence) ->
         yield _refuse_patches(methods, evidence.patches)
 
 
-def withdraw_lent_orders(request: Request, stored: StoredState, _: Evidence) -> Iterator[Step]:
+def withdraw_lent_orders(request: RunRequest, stored: StoredState, _: Evidence) -> Iterator[Step]:
     """Remove the copies of shelved rows from which an edited metric has taken its orders."""
     for version in (result.version for result in request.results if result.version):
         yield from _withdraw_lent_orders(stored, version)
 
 
 def drop_superseded_rows(
-    request: Request, stored: StoredState, evidence: Evidence
+    request: RunRequest, stored: StoredState, evidence: Evidence
 ) -> Iterator[Step]:
     """Drop the rows whose settings now give another fingerprint.
 
@@ -213,7 +217,9 @@ def drop_superseded_rows(
         yield steps.Supersede(successors, message=text)
 
 
-def shelve_edited_plugins(request: Request, _: StoredState, evidence: Evidence) -> Iterator[Step]:
+def shelve_edited_plugins(
+    request: RunRequest, _: StoredState, evidence: Evidence
+) -> Iterator[Step]:
     """Shelve the rows of a plugin that was edited during the run, whose version is unknown."""
     for version in (result.version for result in request.results if result.version):
         if version.code.keys() & evidence.edited_plugins:
@@ -221,7 +227,7 @@ def shelve_edited_plugins(request: Request, _: StoredState, evidence: Evidence) 
 
 
 def drop_covered_estimates(
-    request: Request, stored: StoredState, evidence: Evidence
+    request: RunRequest, stored: StoredState, evidence: Evidence
 ) -> Iterator[Step]:
     """Drop the estimates that a command has replaced with whole curves, and has not requested."""
     requested = {result.fingerprint for result in request.results}
@@ -271,7 +277,7 @@ def _refuse_patches(methods: Mapping[str, str], patches: Sequence[str]) -> Step:
     )
 
 
-def _find_doubtful_groups(request: Request, stored: StoredState) -> set[tuple[str, str]]:
+def _find_doubtful_groups(request: RunRequest, stored: StoredState) -> set[tuple[str, str]]:
     """Return the fingerprint and shard of the rows whose stamps do not prove that they are valid.
 
     The rows of other settings matter if their shard has changed, if their orders are needed, or if
@@ -302,7 +308,9 @@ def _find_doubtful_groups(request: Request, stored: StoredState) -> set[tuple[st
     return doubtful if is_urgent or own.keys() & stored.missing else set()
 
 
-def _iter_usable_rows(request: Request, stored: StoredState) -> Iterator[tuple[Result, RowVersion]]:
+def _iter_usable_rows(
+    request: RunRequest, stored: StoredState
+) -> Iterator[tuple[Result, RowVersion]]:
     """Yield the result and the due version of the rows that the user's code builds on.
 
     They are the stored rows of a requested result, and those of other metrics with its orders.
@@ -344,7 +352,7 @@ def _withdraw_lent_orders(stored: StoredState, version: RowVersion) -> Iterator[
         yield steps.WithdrawOrders(lender)
 
 
-def _describe_edit(request: Request, stored: StoredState, name: str, old_version: str) -> str:
+def _describe_edit(request: RunRequest, stored: StoredState, name: str, old_version: str) -> str:
     """Say which functions and values differ between two versions of some code."""
     old_parts = stored.code_parts.get(old_version)
     changed = name_changed_parts(old_parts, request.code[name].parts) if old_parts else ""

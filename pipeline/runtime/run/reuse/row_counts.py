@@ -13,7 +13,7 @@ from ....core.storage import RunDir
 from ....core.storage.balance import Balance, subtract_stored_rows
 from ....core.storage.writer import RowIdentity
 from ....errors import RunError
-from ..request import Request
+from ..request import RunRequest
 
 UNKNOWN_ERROR = "No error message was stored."
 
@@ -74,7 +74,7 @@ class RowCounts:
 
 
 def count_rows(
-    run: RunDir, requests: Sequence[Request], balance: Balance | None = None
+    run: RunDir, requests: Sequence[RunRequest], balance: Balance | None = None
 ) -> RowCounts:
     """Count the requested rows that are stored, from their `balance` or else as they are now."""
     balance = balance or subtract_stored_rows(run, [x for own in requests for x in own.requested])

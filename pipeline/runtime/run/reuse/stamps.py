@@ -17,7 +17,7 @@ from ....core.storage.outdated import SCOPE_FOLDER
 from ....data.shard_index import ShardIndex
 from ....data.shards import STAMP_SEPARATOR
 from ....migrations.records import SHARED_STAMPS_FILE, is_same_stamp
-from ..request import Request
+from ..request import RunRequest
 
 STAMPS_FILE = "shards.json"
 
@@ -41,7 +41,7 @@ class ShardStamps:
         self._saved_row_stamps: dict[str, str] = run.read_optional_json(self._row_file_name, dict)
         self._row_stamps = dict(self._saved_row_stamps)
 
-    def record(self, request: Request) -> None:
+    def record(self, request: RunRequest) -> None:
         """Store the current stamps of a request's shards, for which all its rows must be valid."""
         for index, _ in request.images:
             self._stamps[index.shard] = index.stamp
@@ -61,7 +61,7 @@ class ShardStamps:
         self._saved_row_stamps, self._saved = row_stamps, stamps
 
     @staticmethod
-    def compute_row_stamps(index: ShardIndex, request: Request) -> dict[str, str]:
+    def compute_row_stamps(index: ShardIndex, request: RunRequest) -> dict[str, str]:
         """Hash a shard's stamp and its labels with each `reading_stamp` of a request's results."""
         labels = index.labels.tobytes()
         return {

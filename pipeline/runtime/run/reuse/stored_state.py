@@ -13,7 +13,7 @@ from ....core.storage import CommittedIndex, RunDir
 from ....core.storage.balance import subtract_stored_rows
 from ....core.storage.provenance import StoredSettings, keep_distinct_settings
 from ....core.storage.versions import RowVersion, VersionRecord
-from ..request import Request
+from ..request import RunRequest
 from .stamps import ShardStamps
 
 PATCHED_ORDERS_FILE = f"{CODE_FOLDER}/patched-orders.json"
@@ -72,7 +72,7 @@ class StateReader:
         self._groups_by_part: dict[str, Counter[RowGroup]] = {}
         self._index: tuple[object, CommittedIndex] | None = None
 
-    def read(self, request: Request) -> StoredState:
+    def read(self, request: RunRequest) -> StoredState:
         """Return the state of the rows, without comparing them with any samples."""
         names = self.run.list_parts()
         sources = self.run.map_part_paths(self.run.read_part_settings, names)
@@ -96,7 +96,7 @@ class StateReader:
             code_parts=record.parts,
         )
 
-    def read_for_samples(self, request: Request) -> StoredState:
+    def read_for_samples(self, request: RunRequest) -> StoredState:
         """Add what the stored rows lack of the requested images, and whether these have changed."""
         state = self.read(request)
         if not state.groups:
@@ -120,7 +120,7 @@ class StateReader:
             state, missing=missing, shards=shards if records_inputs else {}, verified=verified
         )
 
-    def read_index(self, request: Request) -> CommittedIndex:
+    def read_index(self, request: RunRequest) -> CommittedIndex:
         """Index the requested rows and their reusable orders, image by image."""
         names = self.run.list_parts()
         orders = [result.order_fingerprint for result, _ in request.rows]

@@ -21,7 +21,7 @@ from ....core.storage.writer import RowIdentity
 from ....core.system.name_hashes import draw_sort_key, hash_name
 from ....data.members import TableCell
 from ....data.shard_index import ShardIndex
-from ..request import Request
+from ..request import RunRequest
 from ..schedule import Image, Lease
 
 if TYPE_CHECKING:
@@ -58,13 +58,13 @@ class Worklist:
         work: What computes the rows. A finished run needs none.
     """
 
-    request: Request
+    request: RunRequest
     shards: Sequence[ShardWork]
     images: Sequence[Image]
     work: Work
 
     @classmethod
-    def from_balance(cls, request: Request, balance: Balance, work: Any) -> Worklist:
+    def from_balance(cls, request: RunRequest, balance: Balance, work: Any) -> Worklist:
         """List the images that still lack rows, in the order of the dataset."""
         shards = [
             ShardWork(index, positions, own.missing_nW, own.stored.order_part_nW, own.stored.parts)

@@ -18,7 +18,7 @@ from ....errors import UsageError
 from ....studies.base import registry
 from ....studies.base.result import Result
 from ..errors import translate_write_errors
-from ..request import CodeTrial, Request
+from ..request import CodeTrial, RunRequest
 
 if TYPE_CHECKING:
     from ....studies.base.work import Work
@@ -65,7 +65,7 @@ class UserCode:
         self._trials = trials
         self._tried = trials.try_work(settings, work, sites)
 
-    def add_versions(self, request: Request, work: Work) -> Request:
+    def add_versions(self, request: RunRequest, work: Work) -> RunRequest:
         """Give each result its version, and store the functions and their trials."""
         if not self._trials or not (self._code or self._tried):
             return request

@@ -8,7 +8,7 @@ from PIL import Image
 from pixel_quorum.core.storage import Storage
 from pixel_quorum.data.shards import Shards
 from pixel_quorum.jobs import run as main_job
-from pixel_quorum.runtime.run.request import Request
+from pixel_quorum.runtime.run.request import RunRequest
 from pixel_quorum.runtime.run.reuse import fingerprint_cache
 from pixel_quorum.runtime.run.reuse.stamps import ShardStamps
 from pixel_quorum.runtime.run.session import RunSession
@@ -18,7 +18,7 @@ from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 RESULT = Result(key="moxi", method="moxi", fingerprint="ab", variants=("insertion", "deletion"))
-REQUEST = Request(results=(RESULT,), dataset="x")
+REQUEST = RunRequest(results=(RESULT,), dataset="x")
 
 
 class ModelLoadedError(Exception):

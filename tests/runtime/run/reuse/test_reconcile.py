@@ -8,7 +8,7 @@ import pytest
 from pixel_quorum.core.components.user_code.versions import CodeVersion
 from pixel_quorum.core.storage.provenance import StoredSettings
 from pixel_quorum.core.storage.versions import RowVersion
-from pixel_quorum.runtime.run.request import CodeTrial, Request
+from pixel_quorum.runtime.run.request import CodeTrial, RunRequest
 from pixel_quorum.runtime.run.reuse import steps
 from pixel_quorum.runtime.run.reuse.reconcile import reconcile
 from pixel_quorum.runtime.run.reuse.steps import Evidence
@@ -30,7 +30,7 @@ VERSION = RowVersion(fingerprint="f", lineage="l", order_code={"ours": "2"}, met
 
 
 def make_request(result=RESULT, **changes):
-    return Request(results=(result,), dataset="toy", **changes)
+    return RunRequest(results=(result,), dataset="toy", **changes)
 
 
 def make_state(*groups, **changes):
