@@ -37,6 +37,7 @@ from pixel_quorum.runtime.run.workers import actors
 from pixel_quorum.runtime.run.workers.cluster import connect_to_ray
 from pixel_quorum.runtime.run.workers.placement import plan_actor_layout
 from pixel_quorum.studies.base.result import Result
+from pixel_quorum.studies.base.work.costs import WorkCosts
 
 IMAGES_PER_SHARD = 1000
 
@@ -98,8 +99,8 @@ def build_worklist(n_images: int) -> Worklist:
     request = RunRequest(results=tuple(results), images=list(generate_shard_indexes(n_images)))
     committed = CommittedIndex(len(request.rows), {})
     balance = subtract_stored_rows(RunDir("", CURVES), request.requested, committed)
-    work = SimpleNamespace(kind=CURVES, estimate_forwards=lambda *_: 1)
-    return Worklist.from_balance(request, balance, work).shuffle(0)
+    work = SimpleNamespace(kind=CURVES, forwards_per_row=1)
+    return Worklist.from_balance(request, balance, work, WorkCosts(work)).shuffle(0)
 
 
 def measure_driver(n_images: int, cluster: ClusterSettings) -> str:

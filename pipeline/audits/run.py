@@ -27,6 +27,7 @@ from ..runtime.run.session import RunSession
 from ..runtime.run.stopping import listen_for_stop
 from ..runtime.verification.default_directory import check_run_directory
 from ..studies.base import StudySummary
+from ..studies.base.registry import build_checks
 from . import reporting
 from .evidence.rows import AUDIT
 from .findings.options import FindingsOptions
@@ -119,7 +120,7 @@ class _Audit:
             else:
                 settings = choose_masking(settings, model)
                 work = build(settings, model=model)
-        work.check_settings()
+        build_checks(work).check_settings()
         check_threshold(settings["threshold"], model)
         warnings += check_renamed_folders(settings, work)
         images = format_count(self._n_images, "images")

@@ -36,6 +36,8 @@ from ..studies.base.work.corrections import (
     describe_for_model,
 )
 from ..studies.base.work.draws import list_draws, name_draws
+from .checks import CurvesChecks, TransferChecks
+from .costs import CurvesCosts, TransferCosts
 from .evaluation import Evaluation
 from .other_images import check_can_explain_other_images
 from .scoring import MetricList, ScoredMethod, Scoring
@@ -109,8 +111,19 @@ def build(settings: Settings, device: str = "cpu", model: Model | None = None) -
         answer=answer,
         candidates=Candidates(model, data, classes) if has_draws else None,
         source_run=source.run if source else "",
+        evaluation=evaluation,
     )
     return _add_results(without_results, evaluation, metrics, identity)
+
+
+def build_checks(work: CurvesWork) -> CurvesChecks:
+    """Return the tests of a work."""
+    return TransferChecks(work) if isinstance(work, TransferWork) else CurvesChecks(work)
+
+
+def build_costs(work: CurvesWork) -> CurvesCosts:
+    """Return the estimates of a work's costs."""
+    return TransferCosts(work) if isinstance(work, TransferWork) else CurvesCosts(work)
 
 
 def _add_results(

@@ -7,6 +7,8 @@ from ..attribution.metrics.boxes import Boxes
 from ..core.system.error_messages import end_sentence, format_one_line
 from ..data import Sample
 from ..errors import UsageError
+from ..studies.base.work.samples import iter_spread_refs
+from ..studies.base.work.targets import get_requested_class, select_target
 from .work import CurvesWork
 
 N_TRIED_IMAGES = 256
@@ -16,7 +18,7 @@ def check_some_rows_succeed(work: CurvesWork) -> None:
     """Raise UsageError if no image of a sample has all that one of the results needs."""
     first_errors: dict[str, ValueError] = {}
     pending, n_tried = set(work.results), 0
-    for ref in work.iter_spread_refs(N_TRIED_IMAGES):
+    for ref in iter_spread_refs(work.data, N_TRIED_IMAGES):
         n_tried += 1
         for key in sorted(pending):
             try:
@@ -38,9 +40,9 @@ def check_some_rows_succeed(work: CurvesWork) -> None:
 def _read_inputs(work: CurvesWork, sample: Sample, key: str) -> None:
     """Read the target, the stored heatmaps, the masks and the boxes, or raise ValueError."""
     method, scoring = work.results[key]
-    target = work.get_requested_class(sample) if work.answer is None else None
+    target = get_requested_class(work.target, sample) if work.answer is None else None
     if target is not None:
-        work.select_target(target, target, work.model.n_classes)
+        select_target(target, target, work.model.n_classes)
     for stored in find_stored_heatmaps(work.methods[method]):
         stored.raise_stored_error(sample)
     sample = work.add_result_inputs(sample, key)

@@ -14,7 +14,8 @@ from ..data.file_matching import FileMatcher
 from ..data.shards import Shards
 from ..errors import UsageError
 from ..models import Model
-from ..studies.base.work.base import ModelFiles, Row
+from ..studies.base.work.base import Row
+from ..studies.base.work.checks import ModelFiles
 
 READER_VERSION = 4
 """Increase it to have stored rows compared with their heatmaps once more."""

@@ -10,6 +10,7 @@ from ..attribution.metrics.protocol import MetricTraits
 from ..data import Sample
 from ..errors import UsageError
 from ..studies.base.work import Work
+from ..studies.base.work.samples import iter_spread_refs
 
 N_INSPECTED_SAMPLES = 128
 
@@ -47,6 +48,6 @@ def _check_labels(work: Work, setting: str) -> None:
 
 
 def _iter_samples(work: Work) -> Iterator[Sample]:
-    for ref in work.iter_spread_refs(N_INSPECTED_SAMPLES):
+    for ref in iter_spread_refs(work.data, N_INSPECTED_SAMPLES):
         with suppress(ValueError):
             yield work.read_sample(ref)

@@ -5,7 +5,7 @@ predicts. The players are recomputed from the image as the scoring model sees it
 row contains them.
 """
 
-from collections.abc import Container, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from ..attribution.methods import (
@@ -19,7 +19,6 @@ from ..attribution.methods.base import MethodTraits
 from ..attribution.methods.gain_map import has_gains, has_magnitudes
 from ..attribution.metrics.full_heatmaps import has_pooled_heatmap
 from ..attribution.metrics.player_maps import reads_gain_map
-from ..attribution.metrics.protocol import MetricTraits
 from ..core.components.options import Settings
 from ..data.content import ORDER_INPUTS, have_different_inputs
 from ..errors import UsageError
@@ -29,8 +28,6 @@ from ..inference.players import Players
 from ..inference.players.protocol import PlayersTraits
 from ..models import Model
 from ..studies.base.work import KnownRows, RequestedRows, Row
-from .class_orders import check_same_class_order
-from .dry_run import run_dry_run
 from .work import (
     CurvesWork,
     PreparedImage,
@@ -98,35 +95,6 @@ class TransferWork(CurvesWork):
                     row["regions"] = regions[row["fingerprint"]]
             rows += target_rows
         return rows
-
-    def check_settings(self) -> None:
-        """Try the metric on a synthetic image, and raise `UsageError` if it cannot work.
-
-        The heatmap method from which players are derived is not tried, because it ran on the other
-        model.
-
-        A metric that runs the method again is always rejected.
-        """
-        check_same_class_order(self)
-        if any(MetricTraits(metric).explains_again for metric in self.metrics.values()):
-            raise UsageError(
-                f"orders={self.source_run}: This metric explains images again, which only the "
-                "model of these orders can do. Choose another metric, such as regions, "
-                "or remove the setting orders."
-            )
-        run_dry_run(
-            self.model,
-            self.blank_regions_HW,
-            masking=self.masking,
-            methods=self.methods,
-            scorings=self.scorings,
-            target=self.target,
-        )
-
-    def estimate_forwards(self, requested: RequestedRows, known: Container[object]) -> int:
-        """Return the expected number of forward passes for those rows that have a stored order."""
-        with_orders = [row_id for row_id in requested if row_id in known]
-        return super().estimate_forwards(with_orders, known)
 
     def _find_problem(
         self, key: str, objective: Objective, stored_row: Row | None, image: PreparedImage

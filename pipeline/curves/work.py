@@ -11,9 +11,9 @@ The steps that need the model are coroutines. They never call the model themselv
 requests to the engine, which batches the requests of many images and sends the outputs back.
 """
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field, is_dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import groupby
 from operator import itemgetter
@@ -24,17 +24,11 @@ from torch import Tensor
 
 from ..attribution.methods import Method
 from ..attribution.methods.base import MethodTraits
-from ..attribution.methods.captum import Captum
 from ..attribution.metrics import Metric
-from ..attribution.metrics.direction import get_declared_directions
 from ..attribution.metrics.masks import MaskReader
 from ..attribution.metrics.protocol import MetricTraits
-from ..core.components.options import Settings
-from ..core.components.plugin_errors import is_plugin
-from ..core.components.user_code import UserFunction
 from ..core.storage import RowKind, RunDir
 from ..data import Sample, SampleRef
-from ..data.annotations.box_settings import BOX_READER_VERSION
 from ..data.content import (
     ANSWER_BOXES_INPUT,
     METRIC_BOXES_INPUT,
@@ -44,7 +38,7 @@ from ..data.content import (
 )
 from ..inference.answers import attach_question, request_question
 from ..inference.answers.base import AnswerTarget
-from ..inference.engine import Engine, Task
+from ..inference.engine import Task
 from ..inference.game import Game, Objective
 from ..inference.game.session import EngineCoroutine, ImageSession
 from ..inference.masking import Masking, PixelMasking
@@ -53,15 +47,12 @@ from ..inference.masking.zero import Zero
 from ..inference.players import Players, View, build_blank_view
 from ..inference.players.protocol import PlayersTraits
 from ..inference.players.regions import decode_regions, encode_regions
-from ..inference.players.segment_anything import SegmentAnything
 from ..models import Model
 from ..models.questions import YES_CLASS
-from ..studies.base.result import Result
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
-from ..studies.base.work.base import ModelFiles
 from ..studies.base.work.corrections import has_interpreted_boxes, mark_other_boxes
-from ..studies.base.work.trials import Subject, TrialImage
-from .dry_run import run_dry_run
+from ..studies.base.work.samples import add_annotation_inputs
+from ..studies.base.work.targets import find_requested_class, select_target
 from .evaluation import Evaluation
 from .explainer import (
     MethodResults,
@@ -69,13 +60,11 @@ from .explainer import (
     restore_order,
     segment_by_heatmap,
 )
-from .forward_counts import count_forwards
 from .heatmap_inputs import HeatmapInputs
+from .identity import CurvesIdentity
 from .kept_heatmaps import HeatmapStore, open_heatmap_stores
-from .metric_inputs import describe_metric_inputs
 from .rows import CURVES
 from .scoring import ScoredMethod, Scoring
-from .trial_subjects import MetricSubject, iter_subjects, list_gradient_baselines
 
 
 class PreparedImage(NamedTuple):
@@ -108,6 +97,7 @@ class CurvesWork(Work):
         heatmap_fingerprints: The identity of each method's heatmaps, whatever the players, the
             masking and the metric are.
         heatmap_stores: The kept heatmaps of each method. Trials of the user's code have none.
+        evaluation: The settings from which the components were built. They identify their trials.
     """
 
     kind: ClassVar[RowKind] = CURVES
@@ -118,6 +108,7 @@ class CurvesWork(Work):
     results: Mapping[str, ScoredMethod]
     heatmap_fingerprints: Mapping[str, str] = field(default_factory=dict)
     heatmap_stores: Mapping[str, HeatmapStore] = field(default_factory=dict)
+    evaluation: Evaluation = field(default_factory=Evaluation, repr=False)
 
     # The steps for one image, in the order in which they run.
 
@@ -131,17 +122,25 @@ class CurvesWork(Work):
         annotations = [name for metric in self.metrics.values() for name in _get_members(metric)]
         order_members = _get_members(self.players) + _get_members(answer)
         sample = super().read_sample(ref, order_members, annotations)
-        sample = self._heatmaps.attach(self._add_box_classes(sample, ANSWER_BOXES_INPUT, answer))
+        sample = self.heatmap_inputs.attach(
+            self._add_box_classes(sample, ANSWER_BOXES_INPUT, answer)
+        )
         read_external_file = PlayersTraits(self.players).read_external_file
         external_file = read_external_file(sample) if read_external_file else None
         if external_file is None:
             return sample
         return add_inputs(sample, {PLAYERS_INPUT: external_file})
 
+    def stamp_external_inputs(self) -> list[object]:
+        """Return the stamps of any files of the players and the methods."""
+        stamp_external_files = PlayersTraits(self.players).stamp_external_files
+        players_stamp = stamp_external_files and stamp_external_files()
+        return [players_stamp, *self.heatmap_inputs.stamps.values()]
+
     def add_result_inputs(self, sample: Sample, key: str, target: int | None = None) -> Sample:
         """Add the annotations that a result's metric reads to a sample's `content`."""
         metric = self.results[key].scoring.metric
-        sample = self._add_annotation_inputs(sample, _get_members(metric))
+        sample = add_annotation_inputs(sample, _get_members(metric), self.classes)
         reading = mark_other_boxes(metric, sample, target)
         sample = self._add_box_classes(sample, METRIC_BOXES_INPUT, metric, reading)
         return metric.add_masks_to_content(sample) if isinstance(metric, MaskReader) else sample
@@ -153,7 +152,7 @@ class CurvesWork(Work):
         if (box_field := getattr(reader, "field", None)) and has_interpreted_boxes(
             sample, box_field
         ):
-            return add_inputs(sample, {name: self._class_names_hash.encode()}, reading)
+            return add_inputs(sample, {name: self.classes.names_hash.encode()}, reading)
         return sample
 
     def prepare_image(
@@ -265,7 +264,7 @@ class CurvesWork(Work):
                     self._build_result_row(sample, key, objective, scored.get(objective)) | columns
                     for objective in objectives
                 ]
-        return list(map(self._heatmaps.keep_own_inputs, rows))
+        return list(map(self.heatmap_inputs.keep_own_inputs, rows))
 
     def _open_games(
         self, image: PreparedImage, key: str, session: ImageSession, games: dict[Masking, Game]
@@ -357,7 +356,9 @@ class CurvesWork(Work):
         requested_class = None
         label_error = None
         try:
-            requested_class = yield from self.find_requested_class(sample, session.view.image_CHW)
+            requested_class = yield from find_requested_class(
+                self.target, sample, session.view.image_CHW
+            )
         except ValueError as error:
             label_error = error  # It is raised below, after the prediction has been stored.
         session.label_classes = sample.known_classes if self.model.is_multi_label else ()
@@ -366,7 +367,7 @@ class CurvesWork(Work):
         row["label"] = sample.resolve_label(prediction)
         if label_error is not None:
             raise label_error
-        row["target"] = self.select_target(requested_class, prediction, n_classes)
+        row["target"] = select_target(requested_class, prediction, n_classes)
         if not session.full_outputs.is_scalar:
             row["confidence"] = float(session.full_outputs.probability_C[0])
 
@@ -401,7 +402,7 @@ class CurvesWork(Work):
         row = super().build_row(shard, key, method_name, facet)
         return {**row, "method": method, **scoring.columns}
 
-    # What the driver asks before the first image.
+    # The parts of the work, which its checks and its costs read too.
 
     @cached_property
     def scorings(self) -> list[Scoring]:
@@ -422,66 +423,34 @@ class CurvesWork(Work):
             for objective in MetricTraits(scoring.metric).select_objectives(self.methods[name])
         ]
 
-    def list_results(self) -> list[Result]:
-        """Describe each method under each metric and masking that applies to it."""
-        gradient_baselines = list_gradient_baselines(self.methods)
-        descriptions = {id(scoring): scoring.describe() for scoring in self.scorings}
-        results = []
-        for result in super().list_results():
-            name, scoring = self.results[result.key]
-            stamps = self._annotation_stamps[scoring.metric_list.name]
-            results.append(
-                replace(
-                    result,
-                    name=scoring.name_rows(name),
-                    method=name,
-                    heatmap_fingerprint=self.heatmap_fingerprints.get(name, ""),
-                    metric=scoring.metric_list.name,
-                    masking=scoring.columns.get("curve_masking", ""),
-                    reading_stamp=self._stamp_reading(*stamps, has_draws=bool(scoring.draws)),
-                    draws=tuple(scoring.draws),
-                    uses_gradients=name in gradient_baselines,
-                    own_settings=scoring.own_settings,
-                    directions=get_declared_directions(scoring.metric),
-                    metadata=descriptions[id(scoring)],
-                )
-            )
-        return results
+    @cached_property
+    def identity(self) -> CurvesIdentity:
+        """The description of each method under each metric and masking that applies to it."""
+        return CurvesIdentity(
+            data=self.data,
+            classes=self.classes,
+            fingerprints=self.fingerprints,
+            order_fingerprints=self.order_fingerprints,
+            expected_rows=self.expected_rows,
+            draws=tuple(self.draws),
+            candidates=self.candidates,
+            input_stamps=self.stamp_external_inputs(),
+            methods=self.methods,
+            metrics=self.metrics,
+            scorings=self.scorings,
+            results=self.results,
+            heatmap_fingerprints=self.heatmap_fingerprints,
+        )
 
     def with_kept_heatmaps(self, run: RunDir) -> Self:
         """Return a work that reuses the expensive heatmaps in a directory, and adds new ones."""
-        results, has_answer = self.list_results(), self.answer is not None
+        results, has_answer = self.identity.list_results(), self.answer is not None
         stores = open_heatmap_stores(run, results, self.target, has_answer=has_answer)
         return replace(self, heatmap_stores=stores)
 
-    def list_results_with_heatmap(self, image_key: str) -> list[str]:
-        """Return the keys of the results whose method has kept a heatmap of an image."""
-        stores = self.heatmap_stores.items()
-        names = [name for name, store in stores if store.has_image(image_key)]
-        return [key for key, result in self.results.items() if result.method in names]
-
-    def _describe_reading(self) -> list[object]:
-        """Return the class names, and the stamps of any files of the players and the methods."""
-        stamp_external_files = PlayersTraits(self.players).stamp_external_files
-        return [
-            *super()._describe_reading(),
-            stamp_external_files and stamp_external_files(),
-            *self._heatmaps.stamps.values(),
-        ]
-
     @cached_property
-    def _annotation_stamps(self) -> dict[str, list[object]]:
-        """For each metric, the values that change with the masks and boxes that it reads."""
-        return {
-            name: [
-                *(metric.stamp_masks() if isinstance(metric, MaskReader) else []),
-                *([BOX_READER_VERSION] if hasattr(metric, "field") else []),
-            ]
-            for name, metric in self.metrics.items()
-        }
-
-    @cached_property
-    def _heatmaps(self) -> HeatmapInputs:
+    def heatmap_inputs(self) -> HeatmapInputs:
+        """The files of heatmaps that the methods read."""
         return HeatmapInputs(self.methods, self.data, self.model)
 
     @property
@@ -503,80 +472,6 @@ class CurvesWork(Work):
     def n_players(self) -> int:
         """The number of players of a blank image. For superpixels, real images differ from it."""
         return int(self.blank_regions_HW.max()) + 1
-
-    def check_settings(self) -> None:
-        """Try the maskings, the methods and the metrics on a synthetic image.
-
-        `UsageError` is raised if one of them would fail on every image.
-        """
-        run_dry_run(
-            self.model,
-            self.blank_regions_HW,
-            masking=self.masking,
-            methods=self.methods,
-            scorings=self.scorings,
-            target=self.target if self.answer is None else "prediction",
-            prior=self.prior,
-        )
-
-    @property
-    def can_share_gpu(self) -> bool:
-        """False with an `answer`, Captum, Segment Anything or a plugin, whose memory is unknown."""
-        components = [self.players, self.masking, *self.methods.values(), *self.metrics.values()]
-        components += [scoring.curve_masking for scoring in self.scorings]
-        return self.answer is None and not any(map(_needs_unknown_memory, components))
-
-    def check_model_files(self) -> list[ModelFiles]:
-        """Match the stored heatmaps with the images."""
-        return list(self._heatmaps.check())
-
-    def describe_inputs(self) -> list[str]:
-        """Say how the metrics read masks and labels. Missing labels raise UsageError."""
-        return [
-            line
-            for name, metric in self.metrics.items()
-            for line in describe_metric_inputs(self, metric, f"metrics.{name}")
-        ]
-
-    def iter_trial_subjects(self, settings: Settings) -> Iterator[Subject]:
-        """Yield the user's methods, metrics and network."""
-        return iter_subjects(Evaluation.read(settings), self.model, self.methods, self.metrics)
-
-    def read_trial_image(self, ref: SampleRef, subject: Subject) -> TrialImage:
-        """Decode an image and select its target, or raise ValueError."""
-        image = self.prepare_image(ref, [], {})
-        masking = self.scorings[0].curve_masking
-        if image.regions_HW is None and subject.role == "network":
-            # The driver tries the network, and must not compute the heatmap of `players.prior`.
-            image = image._replace(regions_HW=self.blank_regions_HW, masking_states={})
-            self.begin_masking(image, masking)
-        engine = Engine(self.model, counts_flops=False)
-        (session,) = engine.run([self.predict_and_select_target(image, {})], in_flight=1)
-        (game,) = engine.run([session.open_game(masking)], in_flight=1)
-        is_metric = isinstance(subject, MetricSubject)
-        return TrialImage(
-            key=game.key,
-            image_CHW=image.view.image_CHW.clone(),
-            regions_HW=session.regions_HW,
-            target=game.target,
-            annotations=subject.metric.read_annotations(game) if is_metric else {},
-        )
-
-    def measure_smallest_request(self) -> tuple[int, int]:
-        """Return the coalitions in an average greedy step, and the tokens of the smallest one.
-
-        Such a step tries half of the players. The tokens are counted with one player visible.
-        """
-        view = build_blank_view(self.model.preprocessing)
-        session = ImageSession(self.model, view, self.blank_regions_HW, "")
-        first_player_CN = torch.eye(self.n_players, dtype=torch.bool)[:1]
-        counting = session.count_max_tokens(self.masking, first_player_CN)
-        (n_tokens,) = Engine(self.model).run([counting], in_flight=1)
-        return max(1, self.n_players // 2), n_tokens
-
-    def estimate_forwards(self, requested: RequestedRows, known: Container[object]) -> int:
-        """Return the expected number of forward passes for the requested rows of one image."""
-        return count_forwards(self.results, self.n_players, requested, known).total()
 
 
 def segment_blank_image(model: Model, players: Players) -> Tensor:
@@ -605,11 +500,3 @@ def _get_members(component: object) -> tuple[str, ...]:
     The result is empty if the component reads no such file.
     """
     return tuple(getattr(component, "members", ()))
-
-
-def _needs_unknown_memory(component: object) -> bool:
-    """Check whether a component, or one of its settings, runs code that is not ours."""
-    if is_plugin(component) or isinstance(component, Captum | SegmentAnything | UserFunction):
-        return True
-    settings = getattr(component, "__dict__", {}).values()
-    return any(map(_needs_unknown_memory, filter(is_dataclass, settings)))

@@ -21,6 +21,7 @@ from ..errors import UsageError
 from ..models import Model
 from ..models.prediction_table import TableModel
 from ..studies.base.catalogue import find_study, get_study_name
+from ..studies.base.registry import build_checks
 from ..studies.base.work import Work, match_dataset
 from ..studies.base.work.class_matching import describe_match, describe_surplus_classes
 from . import doubts
@@ -82,7 +83,7 @@ def needs_class_order(settings: Mapping[str, Any], work: Work) -> bool:
     """Check whether the rows or a verdict read labels, or whether the target is a class's name."""
     target = str(settings.get("target", "prediction"))
     is_named = target != "prediction" and not (target.isdigit() or parse_rank(target))
-    return work.needs_labels or is_named or _judges_model(settings)
+    return build_checks(work).needs_labels or is_named or _judges_model(settings)
 
 
 def resolve_facts(

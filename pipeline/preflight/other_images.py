@@ -12,6 +12,8 @@ from ..inference.masking.zero import Zero
 from ..inference.players import View
 from ..studies.base.work import Work
 from ..studies.base.work.draws import MAX_CANDIDATES, Draw, ImageDraws
+from ..studies.base.work.samples import iter_spread_refs
+from ..studies.base.work.targets import find_requested_class, select_target
 
 N_IMAGES = 2
 MAX_TRIED_IMAGES = 16
@@ -33,7 +35,7 @@ def check_other_images(work: Work) -> None:
 
 def _iter_views(work: Work) -> Iterator[View]:
     """Yield readable images from all over the data set, as the model sees them."""
-    for ref in work.iter_spread_refs(MAX_TRIED_IMAGES, ignored=("slice",)):
+    for ref in iter_spread_refs(work.data, MAX_TRIED_IMAGES, ignored=("slice",)):
         with suppress(ValueError):  # The run stores this error in the row of the image.
             sample, image_CHW = work.load_image(ref)
             yield View(image_CHW, work.model.preprocessing, sample)
@@ -44,10 +46,10 @@ def _check_partners(work: Work, draw: Draw, view: View) -> None:
     engine = Engine(work.model, counts_flops=False)
     session = ImageSession(work.model, view, None, view.sample.key)
     try:
-        finding = work.find_requested_class(view.sample, view.image_CHW)
+        finding = find_requested_class(work.target, view.sample, view.image_CHW)
         (requested_class,) = engine.run([finding], in_flight=1)
         (classes,) = engine.run([session.evaluate_full_image(Zero(), None)], in_flight=1)
-        target = work.select_target(requested_class, *classes)
+        target = select_target(requested_class, *classes)
     except ValueError:  # The run stores this error in the rows of the image.
         return
     drawing = ImageDraws(work.candidates, view.sample).draw(draw, target)

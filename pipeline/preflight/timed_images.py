@@ -4,7 +4,7 @@ from itertools import islice
 
 from ..data import SampleRef
 from ..inference.game.pass_sample import PassSample
-from ..studies.base.registry import build_forecast
+from ..studies.base.registry import build_costs
 from ..studies.base.work import Work
 from .sampling import draw_from_all_classes
 
@@ -17,7 +17,7 @@ def draw_timed_images(work: Work, n_images: int) -> list[SampleRef]:
 
 def sample_passes(work: Work, n_images: int) -> PassSample | None:
     """Prepare some images under the work's maskings, or return None if it cannot be timed."""
-    forecast = build_forecast(work, work.expected_rows, ())
+    forecast = build_costs(work).forecast_image(work.expected_rows, ())
     if forecast is None:
         return None
     return forecast.sample_passes(draw_timed_images(work, n_images))

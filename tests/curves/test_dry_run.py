@@ -18,6 +18,7 @@ from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.masking.token_drop import TokenDrop
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.inference.players.patch_grid import PatchGrid
+from pixel_quorum.studies.base.registry import build_checks
 from pixel_quorum.studies.undesirable.work import MasksWork
 from tests.support.files import encode, write_tar
 from tests.support.games import build_moxi
@@ -66,8 +67,8 @@ class BrokenComponent:
 
 
 def test_valid_settings_pass_the_dry_run(work):
-    work.check_settings()
-    replace(work, target=9).check_settings()
+    build_checks(work).check_settings()
+    build_checks(replace(work, target=9)).check_settings()
 
 
 @pytest.mark.parametrize(
@@ -87,7 +88,7 @@ def test_valid_settings_pass_the_dry_run(work):
 )
 def test_dry_run_names_the_failing_setting_in_one_line(change, message, make_work):
     with pytest.raises(UsageError, match=f"^{message}") as caught:
-        make_work(**change).check_settings()
+        build_checks(make_work(**change)).check_settings()
     assert "\n" not in str(caught.value)
 
 
@@ -99,21 +100,26 @@ def test_mask_work_rejects_an_unknown_target_class(tiny_model, shards):
         greedy_grid=4,
         fingerprints={},
     )
-    work.check_settings()
+    build_checks(work).check_settings()
     with pytest.raises(UsageError, match=r"^target=10: The model has no such class.* 0 to 9"):
-        replace(work, target=10).check_settings()
+        build_checks(replace(work, target=10)).check_settings()
 
 
 def test_missing_label_field_is_rejected(work, shards):
     refs = list(work.data.index())
-    work.check_labels(refs)
-    replace(work, data=Shards(name="x", shards=shards, label="json.label")).check_labels(refs)
+
+    def check_labels(label: str) -> None:
+        data = Shards(name="x", shards=shards, label=label)
+        build_checks(replace(work, data=data)).check_labels(refs)
+
+    build_checks(work).check_labels(refs)
+    check_labels("json.label")
     with pytest.raises(UsageError, match=r"json.nope: .*fields are label, source"):
-        replace(work, data=Shards(name="x", shards=shards, label="json.nope")).check_labels(refs)
+        check_labels("json.nope")
     with pytest.raises(UsageError, match=r"set dataset\.class_names if the labels are class names"):
-        replace(work, data=Shards(name="x", shards=shards, label="json.source")).check_labels(refs)
+        check_labels("json.source")
     with pytest.raises(UsageError, match=r"dataset.label=cls: .*samples contain png, json"):
-        replace(work, target="label").check_labels(refs)
+        build_checks(replace(work, target="label")).check_labels(refs)
 
 
 def test_ray_token_file_is_made_readable_only_by_its_owner(tmp_path, monkeypatch):

@@ -23,6 +23,7 @@ from pixel_quorum.jobs import run as main_job
 from pixel_quorum.runtime.run.workers.image_pipeline import EngineThread, ImagePipeline
 from pixel_quorum.runtime.verification import verify_run
 from pixel_quorum.studies.base import build_work
+from pixel_quorum.studies.base.registry import build_checks, build_costs
 from pixel_quorum.studies.base.work import build_provenance
 from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
@@ -73,7 +74,7 @@ def build_settings(*arguments, **keywords) -> dict:
 def run_inline(settings: dict, retry: bool = False) -> tuple[RunDir, int, int]:
     """Evaluate without Ray. Return the run, its count of missing rows and its forward passes."""
     work, run = build_work("curves", settings), RunDir(settings["out"], CURVES)
-    work.check_settings()
+    build_checks(work).check_settings()
     worklist = scan_worklist(run, work, retry=retry, log=lambda text: None)
     writer = Writer(run, register_writer(run), build_provenance(settings, work))
     engine = Engine(work.model)
@@ -155,8 +156,12 @@ def test_orders_are_scored_on_another_model_without_a_search(shard, source_run, 
     assert forwards == count_curve_inputs(run.read().to_pylist())
     known_rows = set(work.expected_rows)
     # The estimate has two end points and three points per curve, although curves may share some.
-    assert forwards / 3 <= work.estimate_forwards(work.expected_rows, known_rows) == 2 + 3 * 3
-    assert not work.estimate_forwards(known_rows, {})
+    assert (
+        forwards / 3
+        <= build_costs(work).estimate_forwards(work.expected_rows, known_rows)
+        == 2 + 3 * 3
+    )
+    assert not build_costs(work).estimate_forwards(known_rows, {})
     check_rows(read_rows_by_id(source_run), read_rows_by_id(run), work.model)
     assert {row["evaluations"] for row in run.read().to_pylist()} == {10, 0, None}
     assert run_inline(transfer)[1:] == (0, 0)

@@ -60,7 +60,7 @@ def test_only_the_rows_that_have_scored_another_box_are_replaced(monkeypatch, ca
     command += ("label_check=skip",)
     with monkeypatch.context() as earlier_release:
         earlier_release.setattr(Boxes, "may_lack_value", lambda *_: False)
-        earlier_release.setattr("pixel_quorum.curves.work.BOX_READER_VERSION", 2)
+        earlier_release.setattr("pixel_quorum.curves.identity.BOX_READER_VERSION", 2)
         run_job_inline(*command)
     run_job_inline(*command, "max_failed=0")
     assert "computing 2 rows of 1 image" in capsys.readouterr().out

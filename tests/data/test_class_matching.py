@@ -18,6 +18,7 @@ from pixel_quorum.errors import UsageError
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.models import Model
 from pixel_quorum.preflight.checks import check_model_and_data
+from pixel_quorum.studies.base.registry import build_checks
 from pixel_quorum.studies.base.work import build_provenance, match_classes, open_dataset_for_model
 from pixel_quorum.studies.undesirable.work import MasksWork
 from tests.support.files import encode, write_tar
@@ -152,14 +153,14 @@ def test_unmatched_classes_matter_only_if_the_labels_are_needed(build_named_data
     parts = {"variants": {}, "greedy_grid": 4, "fingerprints": {"mine": "f"}}
     work = MasksWork(data=data, model=model, classes=match_classes(data, model), **parts)
     refs = list(data.index())
-    work.check_labels(refs)
+    build_checks(work).check_labels(refs)
     assert not caplog.text
     assert work.read_sample(refs[0]).label is None
     with pytest.raises(UsageError, match=r"^target=label: None of the dataset's 2 classes"):
-        replace(work, target="label").check_labels(refs)
+        build_checks(replace(work, target="label")).check_labels(refs)
     data = build_named_dataset(["kuvasz", "spoon"])
     work = replace(work, target="label", data=data, classes=match_classes(data, model))
-    work.check_labels(refs)
+    build_checks(work).check_labels(refs)
     assert work.read_sample(refs[0]).label == 222
 
 

@@ -27,6 +27,7 @@ from pixel_quorum.jobs import run as main_job
 from pixel_quorum.models.timm import TimmModel
 from pixel_quorum.models.torchvision import TorchvisionModel
 from pixel_quorum.studies.base.options import AggregationOptions
+from pixel_quorum.studies.base.registry import build_checks
 from tests.support.files import encode, write_tar
 from tests.support.games import build_moxi
 from tests.support.one_image import assemble_work
@@ -82,7 +83,7 @@ def build_work(network, shard, **methods):
 
 
 def compute_rows(job):
-    job.check_settings()
+    build_checks(job).check_settings()
     refs = list(job.data.index())
     tasks = [
         job.compute_rows(job.prepare_image(ref, job.expected_rows, {}), job.expected_rows, {})
@@ -157,7 +158,7 @@ def test_scalar_curves_hold_raw_output_and_no_probability(shard, tmp_path):
 def test_method_that_needs_unavailable_readout_is_refused_early(output, method, message, shard):
     job = build_work(load_model(output, 1 if output == "scalar" else 3), shard, method=method)
     with pytest.raises(UsageError, match=rf"methods\.method.*{message}|model\..*{message}"):
-        job.check_settings()
+        build_checks(job).check_settings()
 
 
 def test_invalid_output_settings_are_refused():

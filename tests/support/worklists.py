@@ -14,7 +14,9 @@ from pixel_quorum.runtime.run.settings import ModelOptions
 from pixel_quorum.runtime.run.user_code.examination_sites import LocalSite, Sites
 from pixel_quorum.runtime.run.user_code.examiner import Examiner
 from pixel_quorum.runtime.run.user_code.versions import UserCode
+from pixel_quorum.studies.base.registry import build_costs
 from pixel_quorum.studies.base.work import Work
+from pixel_quorum.studies.base.work.costs import WorkCosts
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,6 +29,8 @@ class FakeWork(Work):
     def expected_rows(self):
         return [(name, "insertion") for name in self.fingerprints]
 
+
+class FakeCosts(WorkCosts):
     def estimate_forwards(self, requested, known):
         return 10 * len(requested) - 9 * sum(row in known for row in requested)
 
@@ -54,4 +58,5 @@ def open_rows(run, work, settings=None, *, retry=False, log=print) -> tuple[Curr
 def scan_worklist(run, work, **options) -> Worklist:
     rows, inspector = open_rows(run, work, **options)
     rows.drop_invalid(inspector)
-    return Worklist.from_balance(rows.request, rows.subtract(work), work)
+    costs = FakeCosts(work) if isinstance(work, FakeWork) else build_costs(work)
+    return Worklist.from_balance(rows.request, rows.subtract(work), work, costs)

@@ -26,6 +26,8 @@ from ...studies.base.work.candidates import Candidates
 from ...studies.base.work.corrections import describe_for_model
 from ...studies.base.work.draws import name_draws
 from ..fast_copies import FAST_PRECISIONS, FastCopy, open_fast_copy
+from .checks import EvidenceChecks
+from .costs import EvidenceCosts
 from .fills import list_donor_draws
 from .rows import ROW_NAME
 from .work import AuditWork, EvidenceOptions
@@ -74,6 +76,10 @@ def build(
         fast_copy=fast_copy,
         **components,
     )
+
+
+build_checks = EvidenceChecks
+build_costs = EvidenceCosts
 
 
 def choose_masking(settings: Mapping[str, Any], model: Model) -> dict[str, Any]:

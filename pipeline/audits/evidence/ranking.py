@@ -11,7 +11,7 @@ from typing import Any
 
 from ...core.storage import RunDir
 from ...core.storage.writer import recover_staging
-from ...studies.base.registry import Settlement, build_work
+from ...studies.base.registry import Settlement, build_costs, build_work
 from ..fast_copies import FAST_PRECISIONS, Choice, choose_ranking_precision, is_worth_a_copy
 from .work import AuditWork
 
@@ -49,7 +49,8 @@ def choose_ranking(
             return Choice(precision, message)
 
     if requested == "auto":  # All slices together must repay converting the model.
-        n_forwards = work.data.count_selected() * work.estimate_forwards(work.expected_rows, ())
+        forwards_per_image = build_costs(work).estimate_forwards(work.expected_rows, ())
+        n_forwards = work.data.count_selected() * forwards_per_image
         if not is_worth_a_copy(work.model, n_forwards):
             return Choice("fp32", "")
     if requested == "auto" and "fp32" in stored:

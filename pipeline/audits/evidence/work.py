@@ -4,7 +4,7 @@ import math
 from collections.abc import Container, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from torch import Tensor
 
@@ -17,13 +17,11 @@ from ...core.system.devices import is_out_of_memory
 from ...core.system.error_messages import format_one_line
 from ...data import Sample, SampleRef
 from ...data.content import PLAYERS_INPUT, add_inputs
-from ...errors import UsageError
 from ...inference.engine import Task
 from ...inference.game import create_sample_rng
 from ...inference.game.readout import PREDICTED_CLASS
 from ...inference.game.session import EngineCoroutine, ImageSession
-from ...inference.masking import Masking, count_image_tokens
-from ...inference.masking.donors import begin_masking
+from ...inference.masking import Masking
 from ...inference.players import Players, View, build_blank_view
 from ...inference.players.protocol import PlayersTraits
 from ...inference.players.regions import encode_regions
@@ -42,8 +40,6 @@ from .search import (
     to_readings,
 )
 
-FORWARDS_PER_PLAYER = {True: 2.2, False: 6.0}
-"""A rough estimate of the forward passes per player, with and without a heatmap."""
 SEARCH_MARGIN = 0.2
 """A search ends at the first set that suffices, which would often fail under any other fill. It
 therefore aims this share of the way from the required log-odds to those of the whole image.
@@ -59,9 +55,6 @@ MIN_GAIN_OVER_BLANK = 0.1
 If the blank image gets the class under every fill, the share of the log-odds is measured from the
 blank image. An image without a gain still counts in the total, so it lowers the rates of both sets.
 """
-
-ROWS_PER_REQUEST = 2
-"""The typical size of a request. Most steps of a search depend on the step before them."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -140,31 +133,10 @@ class AuditWork(Work):
         """The ways of hiding patches under which evidence is searched and then tested again."""
         return Fills(self.model, [self.masking, self.second_masking])
 
-    def check_settings(self) -> None:
-        """Raise UsageError unless the model is a classifier, and the players and fills fit it."""
-        if self.model.output == "scalar":
-            raise UsageError(
-                "model.output=scalar: An audit needs a model that predicts classes. Use "
-                "`pixel-quorum run` to explain a number."
-            )
-        _ = self.model.n_classes  # This fails with the cause if the model returns no logits.
-        view = build_blank_view(self.model.preprocessing)
-        regions_HW = self.players(view)
-        for masking in (self.masking, self.second_masking):
-            begin_masking(masking, self.model, view, regions_HW)
-
     def load_helper_networks(self) -> None:
         """Build the fast copy, or raise UsageError if that is impossible on this machine."""
         if self.fast_copy is not None:
             self.fast_copy.load()
-
-    def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
-        """Return the typical number of forward passes of one image. Most only rank candidates."""
-        return math.ceil(FORWARDS_PER_PLAYER[self.uses_heatmap] * self.n_players)
-
-    def measure_smallest_request(self) -> tuple[int, int]:
-        """Return the number of coalitions in a typical request, and the tokens of a whole image."""
-        return ROWS_PER_REQUEST, count_image_tokens(self.model)
 
     def read_sample(self, ref: SampleRef) -> Sample:
         """Read a sample with the additional files that the players need, such as a label map."""
@@ -173,11 +145,11 @@ class AuditWork(Work):
         external_file = read_external_file(sample) if read_external_file else None
         return add_inputs(sample, {PLAYERS_INPUT: external_file}) if external_file else sample
 
-    def _describe_reading(self) -> list[Any]:
-        """Return the class names, and the stamp of the players' files if there are any."""
+    def stamp_external_inputs(self) -> list[object]:
+        """Return the stamp of the players' files if there are any."""
         stamp_external_files = PlayersTraits(self.players).stamp_external_files
         stamp = stamp_external_files and stamp_external_files()
-        return [*super()._describe_reading(), *([stamp] if stamp else [])]
+        return [stamp] if stamp else []
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows

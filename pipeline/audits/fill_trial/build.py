@@ -24,3 +24,7 @@ def build(
 ) -> AuditWork:
     """Build the work for the fill that the settings name."""
     return audit_build.build(settings, device, model, FillTrialWork)
+
+
+build_checks = audit_build.build_checks
+build_costs = audit_build.build_costs

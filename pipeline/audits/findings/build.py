@@ -16,9 +16,10 @@ from ...errors import UsageError
 from ...models import Model
 from ...models.prediction_table import NEEDS_NETWORK, TableModel
 from ...studies.base.work import load_configured_model, open_dataset_for_model
+from ...studies.base.work.costs import WorkCosts
 from .annotations.locator import ObjectLocator
 from .base.editor import Editor
-from .base.work import StepWork
+from .base.work import GroupCosts, GroupWork, StepWork
 from .concepts.editor import ConceptEditor, ContextEditor
 from .concepts.follow_ups import PostponedTestWork, ProfileWork
 from .concepts.work import ConceptWork, ContextWork
@@ -29,7 +30,7 @@ from .cues.trial_images import TrialImageLoader
 from .cues.trials import TrialWork
 from .first_pass.work import EvidenceWork, TablePassWork
 from .locating.detection import DetectionWork
-from .locating.foreground import ForegroundWork
+from .locating.foreground import ForegroundCosts, ForegroundWork
 from .locating.phrases import PhraseWork
 from .networks.map_store import MapStore
 from .rows import DESCRIPTION_COLUMNS, EVIDENCE, METHOD, ROWS_VERSION, ImageRecord, encode_cells
@@ -78,6 +79,13 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
             raise UsageError(NEEDS_NETWORK)
         return TablePassWork(**arguments)
     return _BUILDERS[options.step](_StepInput(settings, options, arguments))
+
+
+def build_costs(work: StepWork) -> WorkCosts:
+    """Return the estimates of a step's costs."""
+    if isinstance(work, ForegroundWork):
+        return ForegroundCosts(work)
+    return GroupCosts(work) if isinstance(work, GroupWork) else WorkCosts(work)
 
 
 def open_test(

@@ -13,9 +13,10 @@ from ...data.dataset_settings import get_dataset_fingerprint_settings
 from ...models import Model
 from ...studies.base.work import Work, load_configured_model
 from ...studies.base.work.class_level import fit_class_level
+from ...studies.base.work.costs import WorkCosts
 from ..findings.base.step_runner import Session, StepInputs
 from ..findings.search.step_settings import RUN_SETTINGS
-from .copy_work import AuditedPictures, KeypointWork, MatchWork
+from .copy_work import AuditedPictures, KeypointWork, MatchCosts, MatchWork
 from .embedding_work import EmbeddingWork
 from .rows import ROWS_VERSION, SIMILARITY
 
@@ -42,6 +43,11 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
         model.transform.channels,
     )
     return MatchWork(**arguments, audited=pictures)
+
+
+def build_costs(work: Work) -> WorkCosts:
+    """Return the estimates of a step's costs."""
+    return MatchCosts(work) if isinstance(work, MatchWork) else WorkCosts(work)
 
 
 def select_images(settings: Mapping[str, Any], images: Iterable[ImageName]) -> dict[str, Any]:

@@ -23,6 +23,7 @@ from ...data import Sample, SampleRef
 from ...data.shards import Shards
 from ...studies.base.work import Row, Work
 from ...studies.base.work.class_matching import read_dataset_names
+from ...studies.base.work.costs import WorkCosts
 from .rows import SIMILARITY
 
 MAX_CACHED_PICTURES = 2048
@@ -116,10 +117,6 @@ class MatchWork(KeypointWork):
 
     audited: AuditedPictures
 
-    def estimate_worker_bytes(self) -> int:
-        """Return the size of the index and the cached pictures, which each worker builds anew."""
-        return self.audited.estimate_bytes()
-
     def _describe_picture(self, picture_HW: np.ndarray) -> Row:
         return self.audited.find_copies(picture_HW)
 
@@ -131,3 +128,11 @@ def _decode_keypoints(row: Row) -> Keypoints:
         np.frombuffer(row["positions"], np.float32).reshape(-1, 2),
         np.frombuffer(row["descriptors"], np.uint8).reshape(-1, DESCRIPTOR_SIZE),
     )
+
+
+class MatchCosts(WorkCosts[MatchWork]):
+    """Estimates the costs of matching images with the audited pictures."""
+
+    def estimate_worker_bytes(self) -> int:
+        """Return the size of the index and the cached pictures, which each worker builds anew."""
+        return self.work.audited.estimate_bytes()

@@ -28,6 +28,7 @@ from ...inference.engine.memory import PeakMemory
 from ...inference.masking import Masking
 from ...inference.masking.zero import Zero
 from ...models.questions import Question
+from ...studies.base.registry import build_checks
 from ...studies.base.work import Row
 from ..forecast import CurvesForecast, time_maskings
 from ..forward_counts import SHARED, count_own_forwards
@@ -137,7 +138,7 @@ def estimate_costs(
     """
     deadline = time.monotonic() + seconds
     report_progress(f"Checking the settings with {work.model.name}")
-    work.check_settings()
+    build_checks(work).check_settings()
     # The orders of another run are not read, so their placeholders are scored like methods.
     work = CurvesWork(**{entry.name: getattr(work, entry.name) for entry in fields(work)})
     started_at = time.monotonic()

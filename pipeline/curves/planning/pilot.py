@@ -60,7 +60,7 @@ def read_pilot(work: CurvesWork, settings: Settings) -> ColumnBuilder:
         rows = run.read(ROW_ID_COLUMNS, fingerprint=fingerprints, status="ok").to_pylist()
     stored = {row["fingerprint"] for row in rows}
     if missing := [
-        result.name for result in work.list_results() if result.fingerprint not in stored
+        result.name for result in work.identity.list_results() if result.fingerprint not in stored
     ]:
         raise UsageError(
             f"difference: {out} has no pilot run of {join_words(list(dict.fromkeys(missing)))} "

@@ -54,14 +54,15 @@ class Candidates:
                 single_method_settings = {**settings, "methods": {name: method_settings}}
                 work: Any = registry.build_work("curves", single_method_settings, model=model)
                 _check_objectives(work, name, objectives)
-                work.check_settings()
+                registry.build_checks(work).check_settings()
             except UsageError as error:
                 reason = format_one_line(error).removeprefix(f"methods.{name}: ")
                 refused[name] = reason.removeprefix(f"{name}: ")
                 continue
             method = work.methods[name]
             costs[name] = count_usual_forwards(method, work.n_players)
-            metric_forwards[name] = work.estimate_forwards(work.expected_rows, ()) - costs[name]
+            n_forwards = registry.build_costs(work).estimate_forwards(work.expected_rows, ())
+            metric_forwards[name] = n_forwards - costs[name]
             if _has_optimised(work, name, signs):
                 optimised.append(name)
         if len(costs) < 2:

@@ -10,6 +10,7 @@ from ...data.selection import ShardSelection
 from ...errors import UsageError
 from ...preflight.assumptions import check_assumptions
 from ...studies.base.catalogue import MAIN_STUDY
+from ...studies.base.registry import build_checks
 from ...studies.base.statement import state_work
 from ...studies.base.work import Work
 from .driver_model import DriverModel
@@ -46,12 +47,12 @@ def _try_settings(work: Work, settings: Settings, sites: Sites) -> None:
     if options.is_in_process:
         # The caller's own function may remember its first network, which must be the worker's.
         if choose_local_device(options) == "cpu":
-            work.check_settings()
-    elif any(subject.is_plugin for subject in work.iter_trial_subjects(settings)):
+            build_checks(work).check_settings()
+    elif any(subject.is_plugin for subject in build_checks(work).iter_trial_subjects()):
         sites.functions.ask(Examiner.check_settings, "the methods")
     else:
         with skip_breakpoints():
-            work.check_settings()
+            build_checks(work).check_settings()
 
 
 def _select_images(work: Work, dataset_settings: Settings) -> list[ShardSelection]:
@@ -60,7 +61,7 @@ def _select_images(work: Work, dataset_settings: Settings) -> list[ShardSelectio
         images = list(work.data.select_samples())
     for index, positions in images:
         if len(positions):
-            work.check_labels(index.iter_refs(positions[:LABEL_CHECK_SAMPLES]))
+            build_checks(work).check_labels(index.iter_refs(positions[:LABEL_CHECK_SAMPLES]))
             return images
     name = "path" if "path" in dataset_settings else "shards"
     location = dataset_settings[name]

@@ -8,6 +8,7 @@ from ...core.components.options import Settings, read_options
 from ...core.system.credentials import redact_secrets
 from ...core.system.fact_lines import print_facts
 from ...errors import UsageError
+from ...studies.base.registry import build_checks
 from .settings import RunOptions
 from .workers.worker_cache import build_model_key
 
@@ -78,11 +79,12 @@ class DriverModel:
     def check_files(self, work: Work) -> None:
         """Say how files such as heatmaps match the images, and refuse them for a second model."""
         _check_external_files(work)
-        for line in work.describe_inputs():
+        checks = build_checks(work)
+        for line in checks.describe_inputs():
             if line not in self._announced_matches:
                 self._announced_matches.add(line)
                 print_facts(redact_secrets(line))
-        for files in work.check_model_files():
+        for files in checks.check_model_files():
             if files.summary not in self._announced_matches:
                 self._announced_matches.add(files.summary)
                 print_facts(redact_secrets(f"{files.setting}: {files.summary}"))

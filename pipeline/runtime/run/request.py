@@ -116,13 +116,13 @@ def build_request(
     from ...studies.base.work.provenance import describe_class_names
 
     return RunRequest(
-        results=tuple(work.list_results()),
+        results=tuple(work.identity.list_results()),
         images=images,
         settings=settings,
         dataset=work.data.name,
         model=work.model.name,
         class_names=describe_class_names(work),
         borrows_orders=bool(work.source_run),
-        split_stamp=work.split_stamp,
+        split_stamp=work.identity.split_stamp,
         statement=statement,
     )

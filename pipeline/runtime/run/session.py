@@ -249,13 +249,14 @@ class RunSession(ExitStack):
 
     def reconcile_rows(self, run: Run) -> Worklist:
         """Drop the stored rows that are no longer valid, and list the images that lack rows."""
-        work = None
+        work = costs = None
         if run.inspector:
             run.rows.drop_invalid(run.inspector)
             _record_images(run, run.inspector.work.data)
             with translate_write_errors(run.directory.out):
                 work = run.inspector.work.with_kept_heatmaps(run.directory)
-        worklist = Worklist.from_balance(run.request, run.rows.subtract(work), work)
+            costs = registry.build_costs(work)
+        worklist = Worklist.from_balance(run.request, run.rows.subtract(work), work, costs)
         if not worklist.images:
             n_rows = worklist.n_requested_rows
             self._display.announce_rows(
@@ -303,7 +304,7 @@ class RunSession(ExitStack):
         code = UserCode(directory, settings, options.plugins)
         work, request, sites = self._build_request(self.study, settings)
         if choose_local_device(options) != "cpu":  # A run leaves this to its worker.
-            work.check_settings()
+            registry.build_checks(work).check_settings()
         code.run_trials(self.model.open_trials(directory), request.settings, work, sites)
         return work
 
@@ -406,7 +407,7 @@ class RunSession(ExitStack):
         options = read_options(RunOptions, settings)
         device = choose_local_device(options) if options.is_in_process else "cpu"
         local = LocalSite(self.model.open_examiner(settings, work, device), options.is_in_process)
-        subjects = work.iter_trial_subjects(settings)
+        subjects = registry.build_checks(work).iter_trial_subjects()
         self._has_had_user_code |= any(subject.role != "network" for subject in subjects)
         if options.is_in_process or not self._has_had_user_code:
             return Sites(functions=local, network=local)

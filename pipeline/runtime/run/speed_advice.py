@@ -5,7 +5,6 @@ from typing import TYPE_CHECKING
 from ...core.components.options import Settings, read_options
 from ...core.system.error_messages import end_sentence
 from ...core.system.terminal import announce_if_slow
-from ...studies.base.registry import build_forecast
 from .errors import ClusterLostError, RunStoppedError
 from .reuse.worklist import Worklist
 from .settings import ModelOptions
@@ -46,7 +45,7 @@ class SpeedAdvisor:
         if n_forwards < LONG_RUN_FORWARDS:
             return
         lease = next(worklist.build_leases(worklist.images))
-        forecast = build_forecast(work, lease.missing_rows, list(lease.orders))
+        forecast = worklist.costs.forecast_image(lease.missing_rows, list(lease.orders))
         if forecast is None:
             return
         if not self._has_named_saving and (saving := forecast.describe_saving()):

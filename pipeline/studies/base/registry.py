@@ -4,7 +4,9 @@ The package of a study has three modules with fixed names. Each is imported only
 so that a worker does not load the code of the report, and `verify` does not load PyTorch.
 
 - `rows` defines exactly one `RowKind`, which describes the study's table.
-- `build` defines `build(settings, device, model)`, which returns the study's `Work`.
+- `build` defines `build(settings, device, model)`, which returns the study's `Work`. It may also
+  define `build_checks(work)` and `build_costs(work)`, which return subclasses of `WorkChecks` and
+  `WorkCosts`.
 - `study` defines `STUDY`, a `Study` that aggregates the stored rows.
 
 The module `catalogue` lists our studies. The name of any other study is the import path of
@@ -15,7 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from importlib import import_module
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...core.components.options import Settings, read_options
 from ...core.storage import RowKind, RowScope, RunDir, RunView, open_rows
@@ -26,11 +28,10 @@ from .options import AggregationOptions
 from .summary import Conclusion, StudySummary
 
 if TYPE_CHECKING:
-    from ...data import SampleRef
-    from ...inference.game.pass_sample import PassSample
-    from ...inference.masking import Masking
     from ...models import Model
-    from .work import RequestedRows, Work
+    from .work import Work
+    from .work.checks import WorkChecks
+    from .work.costs import WorkCosts
 
 OnTable = Callable[[str], None]
 
@@ -52,22 +53,6 @@ class Settlement(NamedTuple):
 Settler = Callable[[RunDir, Settings, Any, Callable[[], set[str]]], Settlement]
 """Takes the locked directory, the settings and the work of a run before any row is computed. The
 last argument waits for the workers, and returns their kinds of device: `cpu`, `gpu` or both."""
-
-
-class Forecast(Protocol):
-    """The cost of the rows that an image lacks. `build_forecast` returns it."""
-
-    def describe_saving(self) -> str:
-        """Name a setting that would save many forward passes, or return an empty text."""
-        ...
-
-    def divide_forwards(self) -> Mapping[Masking, float]:
-        """Divide the image's estimated forward passes among the maskings that they run under."""
-        ...
-
-    def sample_passes(self, refs: Sequence[SampleRef]) -> PassSample | None:
-        """Prepare the readable images for timing, or return None if they cannot be timed."""
-        ...
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -118,11 +103,18 @@ def build_work(
     return _import_study_module(study, "build").build(settings, device, model)
 
 
-def build_forecast(work: Work, requested: RequestedRows, known: RequestedRows) -> Forecast | None:
-    """Return the forecast for an image's rows and stored orders. Only the main job has one."""
-    if work.kind.study != "curves":
-        return None
-    return _import_study_module("curves", "forecast").CurvesForecast(work, requested, known)
+def build_checks(work: Work) -> WorkChecks:
+    """Return the tests of a work, as its study defines them."""
+    from .work.checks import WorkChecks
+
+    return getattr(_import_study_module(work.kind.study, "build"), "build_checks", WorkChecks)(work)
+
+
+def build_costs(work: Work) -> WorkCosts:
+    """Return the estimates of a work's costs, as its study defines them."""
+    from .work.costs import WorkCosts
+
+    return getattr(_import_study_module(work.kind.study, "build"), "build_costs", WorkCosts)(work)
 
 
 def load_settler(study: str) -> Settler | None:

@@ -120,7 +120,7 @@ def state_work(settings: Mapping[str, Any], work: Work) -> Statement:
     provenance = build_provenance(settings, work)
     parts = provenance.get("parts", [provenance])
     methods = getattr(work, "methods", {})
-    for part, own in zip(parts, group_by_scoring(work.list_results()), strict=True):
+    for part, own in zip(parts, group_by_scoring(work.identity.list_results()), strict=True):
         stored = StoredSettings.parse(part)
         for result in own:
             columns = work.build_row("", "", result.key, None)

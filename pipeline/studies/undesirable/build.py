@@ -16,6 +16,8 @@ from ..base.work import (
     resolve_target,
 )
 from ..base.work.corrections import BEFORE_SOFTMAX
+from .checks import MasksChecks
+from .costs import MasksCosts
 from .work import MasksWork
 
 
@@ -62,3 +64,7 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
         target=resolve_target(options.target, classes.names),
         classes=classes,
     )
+
+
+build_checks = MasksChecks
+build_costs = MasksCosts

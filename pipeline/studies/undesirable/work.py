@@ -1,9 +1,9 @@
 """Compute the rows of one image: a mask for each variant and trial, and its controls."""
 
 from collections import defaultdict
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, ClassVar
+from typing import ClassVar
 
 import numpy as np
 import torch
@@ -14,15 +14,14 @@ from ...core.components.limits import MASK_CONTROLS
 from ...core.storage import RowKind
 from ...data import Sample, SampleRef
 from ...errors import UsageError
-from ...inference.engine import Engine, ObjectRows, Request, Task
+from ...inference.engine import ObjectRows, Request, Task
 from ...inference.game import create_sample_rng
 from ...inference.game.session import EngineCoroutine, ImageSession
-from ...inference.masking import count_gradient_tokens
 from ...inference.masking.blur import Blur
 from ...inference.players import View
 from ...inference.players.patch_grid import PatchGrid
-from ...models.layers import make_example_image
 from ..base.work import KnownRows, RequestedRows, Row, Work
+from ..base.work.targets import find_requested_class, select_target
 from .controls import (
     CELL_MASK_CONTROLS,
     DRAWS_PER_CONTROL,
@@ -41,8 +40,6 @@ from .programs import (
 )
 from .rows import MASKS
 
-TYPICAL_MASK_AREA = 0.02
-"""The mean blur of a typical mask. It is only used to estimate the cost of the greedy control."""
 _NON_FINITE_LOSS = (
     "The loss is not finite for this image. Check that the model's output and gradient are finite, "
     "or lower methods.<name>.noise or methods.<name>.rate."
@@ -78,45 +75,6 @@ class MasksWork(Work):
         """One row for each variant and trial."""
         return [(name, trial) for name in self.variants for trial in range(self.trials)]
 
-    def check_settings(self) -> None:
-        """Check the model, the greedy grid and the variants, and run one optimisation step."""
-        if self.model.output != "softmax":
-            raise UsageError(
-                f"model.output={self.model.output}: This command requires a classifier with "
-                "model.output=softmax."
-            )
-        if self.model.dtype != torch.float32:
-            raise UsageError("engine.precision: Masks are optimised in float32. Use fp32.")
-        if "greedy" in self.controls:
-            try:
-                PatchGrid(grid=self.greedy_grid).cut(*self.model.input_hw)
-            except UsageError as error:
-                raise UsageError(str(error).replace("players.grid", "greedy_grid")) from None
-        for name, variant in self.variants.items():
-            self._check_variant(name, variant)
-        if isinstance(self.target, int) and self.target >= self.model.n_classes:
-            raise UsageError(
-                f"target={self.target}: The model has no such class. Use a class from 0 to "
-                f"{self.model.n_classes - 1}."
-            )
-        self._check_one_step_runs()
-
-    def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
-        """Return the expected number of forward passes for the requested rows of one image.
-
-        It covers the prediction, the optimisations and the controls, for masks of a typical area.
-        """
-        n_patches = self.greedy_grid**2
-        greedy = build_greedy_control(budget=round(TYPICAL_MASK_AREA * n_patches))
-        greedy_forwards = greedy.most_forwards(n_patches) if "greedy" in self.controls else 0
-        optimisation_forwards = sum(self.variants[name].most_forwards(0) for name, _ in requested)
-        masks_per_row = 1 + len(self._control_draws)  # The best mask is evaluated as well.
-        return 1 + optimisation_forwards + masks_per_row * len(requested) + greedy_forwards
-
-    def measure_smallest_request(self) -> tuple[int, int]:
-        """Return the number of an image's masks, which form one request, and the tokens of each."""
-        return len(self.expected_rows), count_gradient_tokens(self.model)
-
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
     ) -> tuple[Sample, Tensor]:
@@ -137,8 +95,8 @@ class MasksWork(Work):
             prediction = columns["prediction"] = int(logits_K.argmax())
             sample = replace(sample, label=sample.resolve_label(prediction))
             columns["label"] = sample.label
-            requested_class = yield from self.find_requested_class(sample, image_CHW)
-            columns["target"] = self.select_target(requested_class, prediction, len(logits_K))
+            requested_class = yield from find_requested_class(self.target, sample, image_CHW)
+            columns["target"] = select_target(requested_class, prediction, len(logits_K))
         except Exception as error:
             return self.build_failed_rows(sample.shard, sample.key, requested, error, **columns)
         rows: list[Row] = []
@@ -152,58 +110,13 @@ class MasksWork(Work):
         return [row | columns for row in rows]
 
     @property
-    def _control_draws(self) -> list[str]:
+    def control_draws(self) -> list[str]:
         """The names of the requested controls that are cell masks, once for each of their draws.
 
         A cell mask is a low-resolution mask of the same form as the optimised mask.
         """
         names = [name for name in CELL_MASK_CONTROLS if name in self.controls]
         return [name for name in names for _ in range(DRAWS_PER_CONTROL.get(name, 1))]
-
-    def _check_variant(self, name: str, variant: Undesirable) -> None:
-        """Raise UsageError if a variant does not fit the number of trials or the input size.
-
-        A variant (a configured method) must be random if there are several trials, have at least 2
-        mask cells per side, and have a blur radius below the input's shorter side.
-        """
-        is_random = variant.noise > 0 or variant.start != "ones"
-        if self.trials > 1 and not is_random:
-            raise UsageError(
-                f"trials={self.trials}: All trials would give the same mask, because the method "
-                f"is not random. Set methods.{name}.noise above 0, or methods.{name}.start=uniform."
-            )
-        if variant.cells < 2:
-            raise UsageError(f"methods.{name}.cells={variant.cells}: The value must be at least 2.")
-        shorter_side = min(self.model.input_hw)
-        if variant.kernel // 2 >= shorter_side:
-            raise UsageError(
-                f"methods.{name}.kernel={variant.kernel}: The blur kernel is too large for an "
-                f"input of {shorter_side} pixels. Use at most {2 * shorter_side - 1}."
-            )
-
-    def _check_one_step_runs(self) -> None:
-        """Optimise a mask of a synthetic image for one step, and raise UsageError if that fails.
-
-        Only the first configured method is tested.
-        """
-        name, variant = next(iter(self.variants.items()))
-        work = replace(
-            self,
-            variants={name: replace(variant, steps=1)},
-            fingerprints={name: ""},
-            target="prediction",
-            trials=1,
-            controls=(),
-        )
-        sample = Sample(shard="", key="", encoded=b"", label=None)
-        image_CHW = make_example_image(self.model.preprocessing["input_size"])[0]
-        task = work.compute_rows((sample, image_CHW), work.expected_rows, {})
-        ((row,),) = Engine(self.model).run([task], in_flight=1)
-        if row["status"] == "failed":
-            raise UsageError(
-                "methods: No mask can be optimised, which needs a classifier with gradients. A "
-                f"test step failed with: {row['error']}"
-            )
 
     def _compute_unmasked_logits(self, image_CHW: Tensor) -> EngineCoroutine[Tensor]:
         """Return the logits (K,) of the image, or raise ValueError if there is only one class."""
@@ -296,7 +209,7 @@ class MasksWork(Work):
         masked_images = ObjectRows([MaskedImage(image_CHW, mask_cc) for mask_cc in masks])
         logits, *_ = yield Request(MaskedLogits(variant), masked_images)
         residuals = [compute_residual(logits_K, target) for logits_K in logits]
-        names = ["best", *self._control_draws]
+        names = ["best", *self.control_draws]
         return [
             _average_residuals(names, residuals[start : start + len(names)])
             for start in range(0, len(residuals), len(names))
@@ -305,13 +218,13 @@ class MasksWork(Work):
     def _draw_control_masks(
         self, mask_cc: Tensor, area: float, seed: int, saliency_cc: Tensor, cell_areas_cc: Tensor
     ) -> list[Tensor]:
-        """Return a control mask for each entry of `_control_draws`."""
+        """Return a control mask for each entry of `control_draws`."""
         # With one generator per control, its draws do not depend on which other controls are used.
         rngs = {
             name: np.random.default_rng([seed, index]) for index, name in enumerate(MASK_CONTROLS)
         }
         controls = []
-        for name in self._control_draws:
+        for name in self.control_draws:
             control_cc = build_control_mask(name, mask_cc, saliency_cc, rngs[name])
             if name in SAME_AREA_CONTROLS and np.isfinite(area):
                 control_cc = scale_to_area(control_cc, area, cell_areas_cc)

@@ -22,6 +22,7 @@ from pixel_quorum.errors import UsageError
 from pixel_quorum.models.cpu_passes.conv_fusion import merge_layers
 from pixel_quorum.models.loading import prepare_model
 from pixel_quorum.models.preprocessing import build_resize_config
+from pixel_quorum.studies.base.registry import build_checks
 from tests.support.one_image import build_curves_work
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
@@ -159,7 +160,7 @@ def test_every_class_equals_plain_captum_or_is_refused_with_its_cause(name, kind
 
     def check_refusal(method, cause):
         with pytest.raises(UsageError) as refusal:
-            build_curves_work(model, methods={"mine": method}).check_settings()
+            build_checks(build_curves_work(model, methods={"mine": method})).check_settings()
         assert " ".join(cause.split()) in str(refusal.value)
 
     if name.endswith(("Attribution", "Base", "Permutation")):

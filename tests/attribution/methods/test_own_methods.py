@@ -22,6 +22,7 @@ from pixel_quorum.api import explain
 from pixel_quorum.attribution.methods import HeatMap
 from pixel_quorum.attribution.methods.captum import Captum
 from pixel_quorum.errors import UsageError
+from pixel_quorum.studies.base.registry import build_checks
 from tests.support import pets
 from tests.support.commands import run_job_inline
 from tests.support.one_image import build_curves_work
@@ -81,7 +82,7 @@ def test_a_mistake_in_a_plugin_names_its_line_before_the_run(small_model):
 
     line = Mistaken.heatmaps.__code__.co_firstlineno + 1
     with pytest.raises(UsageError, match=f"methods.mine: The plugin .* {__file__}, line {line}: "):
-        build_curves_work(small_model, methods={"mine": Mistaken()}).check_settings()
+        build_checks(build_curves_work(small_model, methods={"mine": Mistaken()})).check_settings()
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ from pixel_quorum.attribution.metrics.sanity import Sanity
 from pixel_quorum.attribution.metrics.stability import Stability
 from pixel_quorum.inference.masking.blur import Blur
 from pixel_quorum.inference.masking.zero import Zero
+from pixel_quorum.studies.base.registry import build_costs
 from tests.support.one_image import build_curves_work, compute_image_rows, make_image_sample
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -29,7 +30,9 @@ def test_stored_and_new_orders_score_equally_under_any_curve_masking(tiny_model,
         )
         rows, forwards = compute_image_rows(evaluation, make_image_sample(), stored_rows)
         assert {row["status"] for row in rows.values()} == {"ok"}
-        assert forwards <= evaluation.estimate_forwards(evaluation.expected_rows, stored_rows)
+        assert forwards <= build_costs(evaluation).estimate_forwards(
+            evaluation.expected_rows, stored_rows
+        )
         assert forwards == 2 or not isinstance(judge, Complexity)
         new_rows, _ = compute_image_rows(evaluation, make_image_sample())
         results += [{key: row["value"] for key, row in table.items()} for table in (rows, new_rows)]

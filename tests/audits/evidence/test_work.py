@@ -25,7 +25,7 @@ RED_PATCHES = [5, 6, 9, 10]
 def build_work(folder, *overrides, model=SETTINGS):
     settings = audit.main.settings([f"dataset={folder}", *model, *overrides])
     work = registry.build_work("audit", settings)
-    work.check_settings()
+    registry.build_checks(work).check_settings()
     return work
 
 

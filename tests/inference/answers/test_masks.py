@@ -20,6 +20,7 @@ from pixel_quorum.inference.engine import Engine
 from pixel_quorum.jobs import run as main_job
 from pixel_quorum.models import Model
 from pixel_quorum.models.tasks.segmenters import Segmenter, extract_logit_maps
+from pixel_quorum.studies.base.registry import build_checks
 from tests.support.files import encode, write_tar
 from tests.support.small_detectors import CHANNELS, Backbone, randomise_weights
 
@@ -147,7 +148,7 @@ def test_labelled_mask_is_explained_and_a_missing_mask_fails_its_row(tmp_path):
     overrides = ["players=patch7", "players.grid=4", "methods=[moxi_insertion]", "answer=mask"]
     settings = main_job.main.settings([*data, *overrides, "metrics=[regions]"])
     work = build(settings, model=model)
-    work.check_settings()
+    build_checks(work).check_settings()
     refs = work.data.index()
     tasks = [
         work.compute_rows(work.prepare_image(ref, work.expected_rows, {}), work.expected_rows, {})

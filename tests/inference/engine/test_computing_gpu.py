@@ -143,7 +143,7 @@ def test_an_audit_finds_the_same_evidence(tmp_path, device):
     settings = audit.main.settings([f"dataset={tmp_path}", *SETTINGS, "evidence.controls=0"])
     with use_computing_gpus() as gpus, set_float32_precision("cuda"):
         work = registry.build_work("audit", settings, model=load_configured_model(settings, device))
-        work.check_settings()
+        registry.build_checks(work).check_settings()
         (ref,) = work.data.index()
         task = work.compute_rows(work.prepare_image(ref, [], {}), work.expected_rows, {})
         ((row,),) = Engine(work.model).run([task], in_flight=1)

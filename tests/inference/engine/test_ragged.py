@@ -13,6 +13,7 @@ from pixel_quorum.attribution.searches.greedy import Greedy
 from pixel_quorum.inference.engine import Engine
 from pixel_quorum.inference.masking import count_image_tokens
 from pixel_quorum.inference.masking.black import Black
+from pixel_quorum.studies.base.registry import build_costs
 from tests.support.one_image import build_curves_work, make_image_sample
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -57,7 +58,7 @@ def test_images_of_different_region_counts_share_full_batches(small_model, n_ima
 
     engine = Engine(small_model, tokens_per_batch=budget)
     batched, counters = compute_rows(
-        engine.choose_images_in_flight(*evaluation.measure_smallest_request())
+        engine.choose_images_in_flight(*build_costs(evaluation).measure_smallest_request())
     )
     unbatched, unbatched_counters = compute_rows(1)
     assert {r["n_players"] for r in batched.values()} == set(range(3, 9))

@@ -21,6 +21,7 @@ from pixel_quorum.inference.players import View, build_blank_view
 from pixel_quorum.inference.players.patch_grid import PatchGrid
 from pixel_quorum.inference.players.regions import decode_regions, encode_regions
 from pixel_quorum.models.timm import TimmModel
+from pixel_quorum.studies.base.registry import build_checks, build_costs
 from tests.support.one_image import (
     CONTROL,
     build_curves_work,
@@ -44,7 +45,11 @@ def test_full_coalition_is_evaluated_once_for_all_maskings(tiny_model, monkeypat
     assert {row["status"] for row in rows.values()} == {"ok"}
     assert [kind for kind, row in evaluated if all(row)] == [Zero]
     assert [kind for kind, row in evaluated if not any(row)] == [Zero, Blur]
-    assert forwards == 1 + 2 + 2 * 3 == evaluation.estimate_forwards(evaluation.expected_rows, {})
+    assert (
+        forwards
+        == 1 + 2 + 2 * 3
+        == build_costs(evaluation).estimate_forwards(evaluation.expected_rows, {})
+    )
     (single_masking_forwards,) = compute_image_rows(
         build_curves_work(tiny_model, methods=CONTROL), make_image_sample()
     )[1:]
@@ -87,7 +92,7 @@ def test_estimated_forwards_equal_actual_forwards_and_shared_points(tiny_model):
         assert (
             forwards + (0 if curve_masking == Zero() else count_repeated_points(rows))
             == 2 + 2 * 10 + curve_forwards
-            == evaluation.estimate_forwards(evaluation.expected_rows, {})
+            == build_costs(evaluation).estimate_forwards(evaluation.expected_rows, {})
         )
         assert sum(row["evaluations"] for row in rows.values()) == 2 * 10
 
@@ -97,7 +102,11 @@ def test_stored_order_is_scored_under_new_masking_without_a_search(tiny_model):
     blurred = build_curves_work(tiny_model, curve_masking=Blur())
     rescored_rows, forwards = compute_image_rows(blurred, make_image_sample(), stored_rows)
     forwards += count_repeated_points(rescored_rows)
-    assert forwards == 2 + 4 * 3 == blurred.estimate_forwards(blurred.expected_rows, stored_rows)
+    assert (
+        forwards
+        == 2 + 4 * 3
+        == build_costs(blurred).estimate_forwards(blurred.expected_rows, stored_rows)
+    )
     new_rows, _ = compute_image_rows(blurred, make_image_sample())
     assert rescored_rows.keys() == new_rows.keys()
     for key, row in new_rows.items():
@@ -198,12 +207,12 @@ def test_players_can_be_built_from_a_prior_heatmap(tiny_model):
     evaluation = build_curves_work(
         tiny_model, players=Quantiles(), methods=CONTROL | {"gradcam": GradCam()}
     )
-    evaluation.check_settings()
-    assert evaluation.measure_smallest_request()[0] == 2
+    build_checks(evaluation).check_settings()
+    assert build_costs(evaluation).measure_smallest_request()[0] == 2
     rows, forwards = compute_image_rows(evaluation, make_image_sample())
     forwards += count_repeated_points(rows)
     assert forwards == 1 + 1 + 1 + 4 * 4  # The full image, the prior, the empty image, curves.
-    assert forwards == evaluation.estimate_forwards(evaluation.expected_rows, {})
+    assert forwards == build_costs(evaluation).estimate_forwards(evaluation.expected_rows, {})
     for row in rows.values():
         assert row["status"] == "ok" and row["n_players"] == 5
         np.testing.assert_allclose(row["fraction"], np.arange(6) / 5, atol=1e-4)
@@ -229,7 +238,11 @@ def test_stored_order_is_scored_on_its_stored_regions(tiny_model):
     blurred = build_curves_work(tiny_model, curve_masking=Blur(), **settings)
     rescored_rows, forwards = compute_image_rows(blurred, make_image_sample(), stored_rows)
     # The prior's heatmap is not computed again.
-    assert forwards == 2 + 2 * 4 == blurred.estimate_forwards(blurred.expected_rows, stored_rows)
+    assert (
+        forwards
+        == 2 + 2 * 4
+        == build_costs(blurred).estimate_forwards(blurred.expected_rows, stored_rows)
+    )
     for key, row in rescored_rows.items():
         assert row["status"] == "ok" and row["regions"] == flipped_regions
         assert row["evaluations"] == stored_rows[key]["evaluations"] == 1

@@ -73,7 +73,7 @@ def test_a_copy_of_an_image_is_not_its_donor(tmp_path):
 
 def test_moxi_and_smdl_search_under_donors(folder):
     work = build_work(folder, "methods=[moxi_insertion,smdl]")
-    work.check_settings()
+    registry.build_checks(work).check_settings()
     image = work.prepare_image(next(work.data.index()), work.expected_rows, {})
     (rows,) = Engine(work.model).run(
         [work.compute_rows(image, work.expected_rows, {})], in_flight=1

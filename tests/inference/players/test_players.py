@@ -38,6 +38,7 @@ from pixel_quorum.inference.players.slico import Slico
 from pixel_quorum.jobs import aggregate
 from pixel_quorum.jobs import run as main_job
 from pixel_quorum.models import ImagePreprocessor
+from pixel_quorum.studies.base.registry import build_checks
 from pixel_quorum.studies.base.work import build_provenance
 from tests.support.files import encode, write_tar
 from tests.support.processes import run_job
@@ -589,7 +590,7 @@ def test_report_shows_players_derived_from_a_heatmap(tmp_path):
         ]
     )
     work = build(settings)
-    work.check_settings()
+    build_checks(work).check_settings()
     tasks = (
         work.compute_rows(work.prepare_image(ref, work.expected_rows, {}), work.expected_rows, {})
         for ref in work.data.index()

@@ -53,6 +53,7 @@ from pixel_quorum.runtime.config.error_messages import read_experiment_jobs
 from pixel_quorum.runtime.config.schema import ClusterConfig
 from pixel_quorum.runtime.run.settings import ClusterSettings
 from pixel_quorum.studies.base import build_work
+from pixel_quorum.studies.base.registry import build_checks
 from tests.support import preset_fingerprints
 from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
@@ -183,7 +184,7 @@ def test_invalid_component_is_rejected_before_computing(overrides, fragments):
     small = ("players=patch2", "model=timm", "model.weights=random", "model.name=test_resnet")
     with pytest.raises(UsageError) as caught:  # noqa: PT012
         work = build_work("curves", compose_settings(*small, *overrides))
-        work.check_settings()
+        build_checks(work).check_settings()
         list(work.data.index())
     assert "\n" not in str(caught.value)
     for fragment in fragments:

@@ -24,6 +24,7 @@ from pixel_quorum.runtime.run.schedule import ActorReport
 from pixel_quorum.runtime.run.workers import actors
 from pixel_quorum.runtime.run.workers.placement import ActorGroup, ActorLayout
 from pixel_quorum.runtime.run.workers.pool import PoolActor, PoolJob
+from pixel_quorum.studies.base.work.costs import WorkCosts
 from tests.support.actor_pools import FakeActorPool
 from tests.support.files import write_tar
 from tests.support.synthetic import make_curve_row
@@ -33,9 +34,6 @@ ACTOR_DEATH = RayActorError(error_msg="killed")
 
 
 class ToyWork(FakeWork):
-    def estimate_forwards(self, wanted, known):
-        return 1
-
     def build_failed_rows(self, shard, key, wanted, error):
         return [make_curve_row(key, "f", status="failed", error=error)]
 
@@ -54,6 +52,7 @@ def make_driver(monkeypatch, tmp_path):
         data = Shards(name="toy", shards=str(tar))
         work = ToyWork(data=data, model=SimpleNamespace(name="fake"), fingerprints={"moxi": "f"})
         worklist = scan_worklist(RunDir(str(tmp_path / "unused"), CURVES), work)
+        worklist = replace(worklist, costs=WorkCosts(work))  # An image takes one forward pass.
         cluster = {"tries": 3, "image_deadline_s": 60, "grace_s": 5, "placement_timeout_s": 60}
         settings = {"out": str(tmp_path / "run"), "cluster": cluster}
         stop = SimpleNamespace(reason=None)

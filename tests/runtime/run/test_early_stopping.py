@@ -131,8 +131,10 @@ def test_early_stopping_knows_when_a_lower_auc_is_better(tmp_path, work, monkeyp
     rows = [row | {"measure": "monotonicity"} for key in KEYS for row in make_pair(key)]
     judge = {"_target_": "pixel_quorum.attribution.metrics.monotonicity.Monotonicity"}
     write_parts(tmp_path / "run", (rows, make_provenance("x", judge=judge) | FINGERPRINTS))
-    results = [replace(x, directions=Monotonicity.more_is_better) for x in work.list_results()]
-    monkeypatch.setattr(type(work), "list_results", lambda _: results)
+    results = [
+        replace(x, directions=Monotonicity.more_is_better) for x in work.identity.list_results()
+    ]
+    monkeypatch.setattr(type(work.identity), "list_results", lambda _: results)
     assert make_stopper(tmp_path / "run", work).finish().verdict == "worse"
 
 

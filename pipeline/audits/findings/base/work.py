@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from torch import Tensor
 
@@ -12,6 +12,8 @@ from ....data.mask_files import MaskFolder
 from ....inference.masking import count_image_tokens
 from ....inference.players import View
 from ....studies.base.work import Row, Work
+from ....studies.base.work.costs import WorkCosts
+from ....studies.base.work.samples import add_annotation_inputs
 from ..annotations.locator import ObjectLocator
 from ..editing.cells import pool_to_cells
 from ..editing.edits import AnnotatedImage
@@ -55,15 +57,14 @@ class StepWork(Work):
     def read_sample(self, ref: SampleRef, *members: Sequence[str]) -> Sample:
         """Read a sample together with the annotations of its object."""
         members = self.objects.members
-        sample = self._add_annotation_inputs(super().read_sample(ref, (), members), members)
+        sample = add_annotation_inputs(super().read_sample(ref, (), members), members, self.classes)
         masks = self.objects.masks
         return masks.add_to_content(sample) if isinstance(masks, MaskFolder) else sample
 
-    def _describe_reading(self) -> list[Any]:
-        """List what affects how samples are read: class names and the state of any mask folder."""
+    def stamp_external_inputs(self) -> list[object]:
+        """Return the stamp of any folder of masks."""
         folder = self.objects.masks
-        stamps = [folder.compute_stamp()] if isinstance(folder, MaskFolder) else []
-        return [*super()._describe_reading(), *stamps]
+        return [folder.compute_stamp()] if isinstance(folder, MaskFolder) else []
 
     def describe_region(self, image: View, region_HW: Tensor, prediction: int) -> Row:
         """Return a region's coarse mask, its share of the image and its overlap with the object.
@@ -100,14 +101,6 @@ class GroupWork(StepWork):
     pool: Sequence[ImageRecord]
     shared_logits: dict[bytes, Tensor] = field(default_factory=dict, repr=False)
 
-    def measure_smallest_request(self) -> tuple[int, int]:
-        """Return how many images one group may hold at a time, and the tokens per image.
-
-        The number is the size of the shared sample of other classes' images. It determines how many
-        groups are in progress at once.
-        """
-        return len(self.pool), count_image_tokens(self.model)
-
     def build_row(self, shard: str, key: str, method_name: str, facet: str) -> Row:
         """Start a result row with the name and predicted class of the group an image stands for."""
         group = self.groups[shard, key]
@@ -140,3 +133,15 @@ class GroupWork(StepWork):
         """
         for indices in trios:
             yield Trio(*(self.read_annotated(self.pool[index]) for index in indices))
+
+
+class GroupCosts(WorkCosts[GroupWork]):
+    """Estimates the costs of a step that processes groups of images."""
+
+    def measure_smallest_request(self) -> tuple[int, int]:
+        """Return how many images one group may hold at a time, and the tokens per image.
+
+        The number is the size of the shared sample of other classes' images. It determines how many
+        groups are in progress at once.
+        """
+        return len(self.work.pool), count_image_tokens(self.work.model)

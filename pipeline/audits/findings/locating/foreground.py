@@ -23,6 +23,7 @@ from ....inference.masking.batch_budget import stack_on_device
 from ....inference.players import View
 from ....models import Model
 from ....studies.base.work import Row
+from ....studies.base.work.costs import WorkCosts
 from ....studies.base.work.forward import SmallBatchProgram
 from ..base.work import GroupWork
 from ..concepts.work import SHEET_TILES
@@ -75,10 +76,6 @@ class ForegroundWork(GroupWork):
 
     facet: ClassVar[str] = "foreground"
     forwards_per_row: ClassVar[int] = N_TRAINING_IMAGES
-
-    def measure_smallest_request(self) -> tuple[int, int]:
-        """Return the size of the smallest encoder batch: its images, and the tokens per image."""
-        return IMAGES_PER_REQUEST, GRID**2
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
         """Segment the foreground of one class's images with a linear probe on DINOv2 patches.
@@ -172,3 +169,11 @@ def _build_foreground_entry(
 def _to_pixels(image: DetectionImage) -> Tensor:
     """Convert the uncropped image to an RGB tensor from 0 to 1 at the encoder's input size."""
     return to_tensor(image.whole.convert("RGB").resize([ENCODER_SIDE_PIXELS] * 2))
+
+
+class ForegroundCosts(WorkCosts[ForegroundWork]):
+    """Estimates the costs of the step, whose requests go to the encoder."""
+
+    def measure_smallest_request(self) -> tuple[int, int]:
+        """Return the size of the smallest encoder batch: its images, and the tokens per image."""
+        return IMAGES_PER_REQUEST, GRID**2

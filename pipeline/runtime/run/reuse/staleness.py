@@ -40,6 +40,7 @@ from ....data.content import (
 from ....data.listings import SELECTION_SETTINGS
 from ....data.shard_index import ShardIndex
 from ....data.shards import Shards
+from ....studies.base.work.draws import ImageDraws
 from ..errors import translate_write_errors
 from .stamps import ShardStamps
 
@@ -79,7 +80,7 @@ class _CurrentSample(NamedTuple):
     Either is None if the sample is unreadable. `plain` is read only for rows of other settings.
 
     Attributes:
-        draws: For each row of the sample, the result of `Work.check_draws`.
+        draws: For each row of the sample, the result of `_check_draws`.
         by_result: The sample as each result of the work reads it, by the result's fingerprint.
     """
 
@@ -327,7 +328,7 @@ class SampleComparison:
                     by_result[fingerprint] = replace(own, encoded=b"", members={})
                 for row in drawing_rows.get(ref.key, ()):
                     if row.content and row.target is not None:
-                        draws[row] = self.work.check_draws(sample, row.target, row.content)
+                        draws[row] = _check_draws(self.work, sample, row.target, row.content)
                 return sample
 
             of_work = _read_without_bytes(read_and_check_draws)
@@ -405,3 +406,22 @@ def _is_confirmed(row: _StoredRow, current: _CurrentSample) -> bool:
         stored.get(IMAGE_INPUT) == split_content(sample.content)[IMAGE_INPUT]
         for sample in candidates
     )
+
+
+def _check_draws(work: Work, sample: Sample, target: int, content: str) -> dict[str, bool]:
+    """Return whether each draw that a stored row shares with a work is still the same.
+
+    The result is empty for an image of another split.
+    """
+    stored = {name: value for name, value in split_content(content).items() if name in work.draws}
+    if not (stored and work.candidates):
+        return {}
+    try:
+        draws = ImageDraws(work.candidates, sample)
+    except ValueError:
+        return {}
+    return {
+        name: draws.matches(stored[name], draw, work.list_avoided_classes(draw, sample, target))
+        for name, draw in work.draws.items()
+        if name in stored
+    }

@@ -26,6 +26,7 @@ from ..schedule import Image, Lease
 
 if TYPE_CHECKING:
     from ....studies.base.work import RequestedRows, Work
+    from ....studies.base.work.costs import WorkCosts
 
 ROUND_GROWTH = 1.25
 """A table is read by row groups, so its images are taken in rounds, one row group after another.
@@ -56,15 +57,17 @@ class Worklist:
 
     Attributes:
         work: What computes the rows. A finished run needs none.
+        costs: The estimates of that work.
     """
 
     request: RunRequest
     shards: Sequence[ShardWork]
     images: Sequence[Image]
     work: Work
+    costs: WorkCosts
 
     @classmethod
-    def from_balance(cls, request: RunRequest, balance: Balance, work: Any) -> Worklist:
+    def from_balance(cls, request: RunRequest, balance: Balance, work: Any, costs: Any) -> Worklist:
         """List the images that still lack rows, in the order of the dataset."""
         shards = [
             ShardWork(index, positions, own.missing_nW, own.stored.order_part_nW, own.stored.parts)
@@ -75,7 +78,7 @@ class Worklist:
             for number, shard in enumerate(shards)
             for position in shard.positions[shard.missing_nW.any(1)].tolist()
         ]
-        return cls(request, shards, images, work)
+        return cls(request, shards, images, work, costs)
 
     def shuffle(
         self, seed: int, first_images: Container[tuple[str, str]] = (), *, is_exact: bool = False
@@ -113,7 +116,7 @@ class Worklist:
     @cached_property
     def n_forwards(self) -> int:
         """The estimated number of forward passes for the missing rows."""
-        estimate = self.work.estimate_forwards
+        estimate = self.costs.estimate_forwards
         return sum(
             n_images * estimate(missing, known) for missing, known, n_images in self._patterns
         )
@@ -163,7 +166,7 @@ class Worklist:
         for image in self.images:
             shard, number = self._locate(image)
             known_W = shard.order_part_nW[number] >= 0
-            if kept := self.work.list_results_with_heatmap(self.get_shard_and_key(image)[1]):
+            if kept := self.costs.list_results_with_heatmap(self.get_shard_and_key(image)[1]):
                 known_W |= [key in kept for key, _ in self._row_ids]
             counts[shard.missing_nW[number].tobytes(), known_W.tobytes()] += 1
         return [

@@ -23,6 +23,7 @@ from ....models import Model
 from ....models.library_patches import has_true_gradient, list_library_patches
 from ....studies.base import registry
 from ....studies.base.work import Row, Work
+from ....studies.base.work.samples import iter_refs_of_rows, iter_spread_refs
 from ....studies.base.work.trials import Subject, TrialImage
 from .trial_calls import MAX_TRIED_IMAGES, Repetition, TrialCalls, make_failed_trial
 
@@ -49,7 +50,7 @@ class Examiner:
 
     def check_settings(self) -> None:
         """Try all components on a synthetic image, or raise UsageError."""
-        self.work.check_settings()
+        registry.build_checks(self.work).check_settings()
 
     def make_trial(
         self, place: int, stored: Trial | None, earlier: Sequence[Trial]
@@ -60,7 +61,7 @@ class Examiner:
             UsageError: If a function fails on every tried image, or would falsify a result.
         """
         # A plugin's key can differ between hosts, but its position cannot.
-        subject = next(islice(self.work.iter_trial_subjects(self.settings), place, None))
+        subject = next(islice(registry.build_checks(self.work).iter_trial_subjects(), place, None))
         image = stored and self._load_image(stored)
         if not (stored and image and (trial := self.calls.renew(subject, image, stored, earlier))):
             if not (tried := self.calls.try_new_images(subject, self.work)):
@@ -78,7 +79,7 @@ class Examiner:
         A difference raises UsageError. If another device may have caused it, a warning is returned.
         """
         trials, warnings = None, []
-        for subject in self.work.iter_trial_subjects(self.settings):
+        for subject in registry.build_checks(self.work).iter_trial_subjects():
             if subject.key in checked or subject.has_declared_version:
                 continue
             trials = read_trials(self._run) if trials is None else trials
@@ -116,7 +117,7 @@ class Examiner:
         """Name the patches of libraries in this process, if they falsify the gradients."""
         work = self.work
         patches = list_library_patches(work.model.unmerged_module)
-        for ref in work.iter_spread_refs(MAX_TRIED_IMAGES) if patches else ():
+        for ref in iter_spread_refs(work.data, MAX_TRIED_IMAGES) if patches else ():
             with suppress(ValueError):  # The rows of an unreadable image report the cause.
                 return [] if has_true_gradient(work.model, work.load_image(ref)[1]) else patches
         return []
@@ -134,7 +135,7 @@ class Examiner:
     ) -> Iterator[tuple[SampleRef, list[Row]]]:
         """Yield a few images that have not changed, each with its stored rows."""
         stored = self._run.read(["shard", "key"], fingerprint=fingerprint, status="ok")
-        for ref in islice(work.iter_refs_of_rows(stored), MAX_TRIED_IMAGES):
+        for ref in islice(iter_refs_of_rows(work.data, stored), MAX_TRIED_IMAGES):
             where = {"fingerprint": fingerprint, "shard": ref.shard, "key": ref.key, "status": "ok"}
             rows = self._run.read(None, **where).to_pylist()
             with suppress(ValueError, UsageError):

@@ -13,7 +13,9 @@ from ....core.components.user_code.debugging import notice_error
 from ....core.storage.trials import MAX_MACHINE_ERROR, Trial
 from ....data import SampleRef
 from ....errors import UsageError
+from ....studies.base.registry import build_checks
 from ....studies.base.work import Work
+from ....studies.base.work.samples import iter_spread_refs
 from ....studies.base.work.trials import Subject, TrialImage
 
 MAX_TRIED_IMAGES = 8
@@ -110,7 +112,7 @@ class TrialCalls:
         is_network = subject.role == "network"
         for ref in _iter_candidates(work):
             try:
-                image = work.read_trial_image(ref, subject)
+                image = build_checks(work).read_trial_image(ref, subject)
             except ValueError, UsageError:  # The image's rows will report the cause.
                 continue
             except Exception as error:
@@ -178,7 +180,7 @@ def _iter_candidates(work: Work) -> Iterator[SampleRef]:
     """
     seen = set()
     for ignored in (("slice", "limit", "per_class"), ("slice",), ()):
-        for ref in work.iter_spread_refs(MAX_TRIED_IMAGES, ignored):
+        for ref in iter_spread_refs(work.data, MAX_TRIED_IMAGES, ignored):
             if (ref.shard, ref.key) not in seen:
                 seen.add((ref.shard, ref.key))
                 yield ref

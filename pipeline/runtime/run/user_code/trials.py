@@ -10,6 +10,7 @@ from ....core.components.options import Settings
 from ....core.storage import RunDir
 from ....core.storage.trials import Trial, read_earlier_trials, read_trials, save_trials
 from ....core.system.command_caches import cache_for_command
+from ....studies.base.registry import build_checks
 from ....studies.base.work import Work
 from ....studies.base.work.trials import Subject
 from .caller_trials import ask_caller_to_repeat
@@ -48,7 +49,7 @@ class Trials:
             UsageError: If a function fails on every tried image, or differs in the Python caller.
         """
         known, tried = set(self._trials), []
-        for place, subject in enumerate(work.iter_trial_subjects(settings)):
+        for place, subject in enumerate(build_checks(work).iter_trial_subjects()):
             trial = self._try(place, subject, sites) if subject.needs_trial else None
             if trial and not subject.has_declared_version:
                 tried.append(TriedCode(subject, trial))

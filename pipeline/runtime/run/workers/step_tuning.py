@@ -15,6 +15,7 @@ from ....inference.game.pass_sample import MAX_GPU_ROWS, PassSample
 from ....inference.masking import count_image_tokens
 from ....models import Model
 from ....preflight.timed_images import draw_timed_images, sample_passes
+from ....studies.base.registry import build_costs
 from ....studies.base.work import Work
 from .pace import Pace, StepPlan
 
@@ -70,7 +71,7 @@ class StepTuner:
         return Pace(
             plan=plan,
             device_s=device_s,
-            host_s=launch_s + _time_host(work) if work.can_share_gpu else None,
+            host_s=launch_s + _time_host(work) if build_costs(work).can_share_gpu else None,
             start_s=start_s,
             host_bytes=psutil.Process().memory_info().rss,
             gpu_bytes=torch.cuda.max_memory_allocated(work.model.device) if on_cuda else 0,

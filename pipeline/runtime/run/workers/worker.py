@@ -120,6 +120,7 @@ class Worker:
         """
         from ....core.system.allocation import measure_free_memory
         from ....inference.engine.memory import release_freed_memory
+        from ....studies.base.registry import build_costs
         from .worker_core import WorkerShare
 
         give_sigterm_to_children()
@@ -143,7 +144,7 @@ class Worker:
         # glibc keeps the previous run's memory in the arenas of threads that have ended.
         gc.collect()
         release_freed_memory()
-        n_bytes = self.core.pipeline.work.estimate_worker_bytes()
+        n_bytes = build_costs(self.core.pipeline.work).estimate_worker_bytes()
         max_workers = max(1, measure_free_memory() // n_bytes) if n_bytes else None
         return self.core.pipeline.window, node, socket.gethostname(), self.gpu_problem, max_workers
 

@@ -16,6 +16,7 @@ from ....inference.engine.image_limit import count_fitting_images, measure_usabl
 from ....inference.game.precision_trial import PrecisionTrial
 from ....models import Model
 from ....preflight.mixed_precision import check_precision, try_mixed_precision
+from ....studies.base.registry import build_checks, build_costs
 from ....studies.base.work import build_provenance
 from ..schedule import ActorReport
 from ..settings import RunOptions
@@ -109,7 +110,7 @@ class WorkerCore:
         self.engine.model = work.model
         work.load_helper_networks()
         if not on_cpu:  # The driver can run this check only on a CPU.
-            work.check_settings()
+            build_checks(work).check_settings()
         run = RunDir(options.out, work.kind)
         if not layout.is_in_process:
             self.trial_warnings = examiner.check_stored_trials(self._checked_trials)
@@ -125,7 +126,8 @@ class WorkerCore:
         images_in_engine = options.engine.images_in_flight
         max_images = None
         if not images_in_engine:
-            images_in_engine = self.engine.choose_images_in_flight(*work.measure_smallest_request())
+            n_rows, n_tokens = build_costs(work).measure_smallest_request()
+            images_in_engine = self.engine.choose_images_in_flight(n_rows, n_tokens)
             if work.adapts_to_load:
                 free_bytes = measure_usable_memory(self.model, share.of_node, share.of_gpu)
                 max_images = count_fitting_images(self.model, free_bytes)
@@ -168,9 +170,11 @@ class WorkerCore:
     def _list_late_patches(self) -> list[str]:
         """Look for harmful patches again if the run has called code that has had no trial."""
         examiner = self._examiner
-        if examiner is None or not any(x.uses_gradients for x in examiner.work.list_results()):
+        if examiner is None:
             return []
-        subjects = examiner.work.iter_trial_subjects(examiner.settings)
+        if not any(result.uses_gradients for result in examiner.work.identity.list_results()):
+            return []
+        subjects = build_checks(examiner.work).iter_trial_subjects()
         is_untried = any(subject.has_declared_version for subject in subjects)
         return examiner.list_harmful_patches() if is_untried else []
 

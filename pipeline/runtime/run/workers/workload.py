@@ -103,7 +103,7 @@ def describe_workload(worklist: Worklist, pace: Pace | None) -> Workload | None:
         images=len(worklist.images),
         forwards=worklist.n_forwards,
         worker_bytes=MIN_WORKER_BYTES + model_bytes,
-        can_share_gpu=work.can_share_gpu,
+        can_share_gpu=worklist.costs.can_share_gpu,
         pace=pace,
     )
 

@@ -3,51 +3,40 @@
 A worker handles each image in two steps. `Work.prepare_image` runs on a reader thread and does not
 use the model. `Work.compute_rows` is a coroutine that the engine drives, so that the forward passes
 of many images share a batch.
+
+Other objects answer the questions that a run asks before its first image: `WorkIdentity` describes
+the rows, `WorkChecks` tests the settings and the inputs, and `WorkCosts` estimates the costs.
 """
 
-import logging
-import math
-from collections.abc import Collection, Container, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Generator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from itertools import islice
-from typing import Any, ClassVar, NamedTuple, Self
+from typing import Any, ClassVar, Self
 
-import numpy as np
-import pyarrow as pa
-import pyarrow.compute as pc
 import torch
 from torch import Tensor
 
-from ....attribution.metrics.protocol import MetricTraits
-from ....core.class_ranks import parse_rank
 from ....core.components import compute_fingerprint
 from ....core.components.plugin_errors import locate_plugin_error
 from ....core.components.user_code.debugging import notice_error
 from ....core.storage import RowKind, RunDir
 from ....data import Sample, SampleRef
-from ....data.annotations.box_settings import renumber_box_classes
-from ....data.classes.class_matching import remap_sample_label
-from ....data.content import CLASSES_INPUT, add_inputs, split_content
+from ....data.content import add_inputs
 from ....data.shards import Shards
 from ....errors import UsageError
 from ....inference.answers import Answer
 from ....inference.engine import ObjectRows, Request, Task
 from ....inference.game.session import EngineCoroutine
-from ....inference.masking import count_image_tokens
 from ....inference.players import View
 from ....models import Model
 from ....models.outputs import describe_non_finite_logits
-from ..result import Result
 from .candidates import Candidates
 from .class_matching import ClassMatch
 from .draws import Draw, ImageDraws
-from .forward import ForwardProgram, find_class_of_rank
+from .forward import ForwardProgram
+from .identity import WorkIdentity
 from .loading import load_configured_model, open_dataset_for_model, preprocess_sample
-from .missing_labels import check_samples_have_labels
-from .trials import Subject, TrialImage
-
-logger = logging.getLogger(__name__)
+from .samples import match_sample
 
 Row = dict[str, Any]
 """The values of one result row, by column name."""
@@ -63,20 +52,6 @@ KnownRows = Mapping[tuple[str, Any], Row]
 
 The keys are (method name, facet). A requested row with nothing to reuse has no entry.
 """
-
-
-class ModelFiles(NamedTuple):
-    """Files that another program has computed from a model, such as heatmaps.
-
-    Attributes:
-        setting: The setting that reads them.
-        identity: A text that changes with their location and their content.
-        summary: Sentences on how they were matched with the images.
-    """
-
-    setting: str
-    identity: str
-    summary: str
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -153,143 +128,34 @@ class Work:
         """The (method name, facet) of every row that a finished image has."""
         return [(method_name, "image") for method_name in self.fingerprints]
 
-    def list_results(self) -> list[Result]:
-        """Describe the rows of each entry of `fingerprints`, in the order of `expected_rows`."""
-        return [
-            Result(
-                key=key,
-                name=key,
-                method=key,
-                fingerprint=fingerprint,
-                order_fingerprint=self.order_fingerprints.get(key, ""),
-                variants=tuple(
-                    variant for own_key, variant in self.expected_rows if own_key == key
-                ),
-                reading_stamp=self._stamp_reading(has_draws=bool(self.draws)),
-                draws=tuple(self.draws),
-            )
-            for key, fingerprint in self.fingerprints.items()
-        ]
+    @cached_property
+    def identity(self) -> WorkIdentity:
+        """What a run requests of its directory, and by what it recognises stored rows."""
+        return WorkIdentity(
+            data=self.data,
+            classes=self.classes,
+            fingerprints=self.fingerprints,
+            order_fingerprints=self.order_fingerprints,
+            expected_rows=self.expected_rows,
+            draws=tuple(self.draws),
+            candidates=self.candidates,
+            input_stamps=self.stamp_external_inputs(),
+        )
 
     @property
     def metrics(self) -> Mapping[str, Any]:
         """The metrics that score the rows, by their names. Only the main job has any."""
         return {}
 
-    def _stamp_reading(self, *further: object, has_draws: bool) -> str:
-        """Return a text that changes with everything outside the shards that a sample depends on.
-
-        When it changes, the stored rows are compared with their samples.
-        """
-        split = [self.split_stamp] if has_draws else []
-        return compute_fingerprint([*self._reading, *further, *split])
-
-    @cached_property
-    def _reading(self) -> list[Any]:
-        return self._describe_reading()
-
-    @property
-    def split_stamp(self) -> str:
-        """A text that changes with any image that the run may draw. It is empty without draws."""
-        return self.candidates.stamp if self.candidates else ""
-
-    def _describe_reading(self) -> list[Any]:
-        """Return the plain values from which a result's `reading_stamp` is computed."""
-        try:
-            dataset_names = self.data.names()
-        except UsageError:  # Code that needs the names reports this error.
-            dataset_names = None
-        mapping = sorted((self.classes.model_indices or {}).items())
-        return [self._class_names_hash, dataset_names, mapping]
-
-    @cached_property
-    def _class_names_hash(self) -> str:
-        """The hash of the names of the model's classes."""
-        return compute_fingerprint(list(self.classes.names))
-
-    def check_settings(self) -> None:
-        """Check that the components work together, before the first image is read.
-
-        Raises:
-            UsageError: If a setting would make every image fail.
-        """
-
-    def check_model_files(self) -> list[ModelFiles]:
-        """Match any such files with the images, or raise UsageError. Only the driver calls this."""
-        return []
-
-    def describe_inputs(self) -> list[str]:
-        """Return lines and warnings on how the inputs are read. Only the driver calls this."""
-        return []
-
-    def iter_trial_subjects(self, settings: Mapping[str, Any]) -> Iterator[Subject]:
-        """Yield the user's code behind the rows. Try each before asking for the next."""
-        return iter(())
-
-    def read_trial_image(self, ref: SampleRef, subject: Subject) -> TrialImage:
-        """Return the inputs that a subject would get for a sample, or raise ValueError."""
-        raise NotImplementedError
-
-    def iter_spread_refs(self, count: int, ignored: Sequence[str] = ()) -> Iterator[SampleRef]:
-        """Yield up to `count` samples, spread evenly over the first shards.
-
-        `ignored` names settings of the data set that do not restrict the choice.
-        """
-        refs = (
-            ref
-            for index, positions in self.data.select_samples_without(*ignored)
-            for ref in index.iter_refs(positions[:: max(1, math.ceil(len(positions) / count))])
-        )
-        return islice(refs, count)
-
-    def iter_refs_of_rows(self, rows: pa.Table) -> Iterator[SampleRef]:
-        """Yield the samples of the dataset that the columns `shard` and `key` name."""
-        for index, _ in self.data.select_samples():
-            keys = rows.filter(pc.field("shard") == index.shard)["key"].unique()
-            yield from index.iter_refs(np.flatnonzero(np.asarray(pc.is_in(index.keys, keys))))
-
-    def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
-        """Estimate the cost of one image.
-
-        The unit is a forward pass. `known` holds the requested rows that can reuse stored values.
-        """
-        return self.forwards_per_row * len(requested)
-
     def with_kept_heatmaps(self, run: RunDir) -> Self:
         """Return a work that keeps expensive heatmaps in a directory. Only the main job does."""
         return self
-
-    def list_results_with_heatmap(self, image_key: str) -> list[str]:
-        """Return the keys of the results whose method has kept a heatmap of an image."""
-        return []
 
     def load_helper_networks(self) -> None:
         """Load any network that the rows need besides the model. A worker calls this first."""
 
     def release_device_memory(self) -> None:
         """Free what the work has put on a GPU besides the model. A worker calls this at the end."""
-
-    def estimate_worker_bytes(self) -> int:
-        """Estimate the memory that a worker needs besides its model, once it gets an image.
-
-        A host gives images only to as many of its workers as its free memory allows.
-        """
-        return 0
-
-    @property
-    def can_share_gpu(self) -> bool:
-        """Whether the engine can split all work on a GPU until it fits a part of the memory."""
-        return False
-
-    def measure_smallest_request(self) -> tuple[int, int]:
-        """Measure the smallest request that an image sends to the engine. It may run the model.
-
-        The result determines how many images must be in progress at once to fill a batch.
-
-        Returns:
-            The number of samples in the request, and the number of tokens per sample.
-        """
-        return 1, count_image_tokens(self.model)
 
     def prepare_image(self, ref: SampleRef, requested: RequestedRows, known: KnownRows) -> Any:
         """Do the part of an image's work that needs no forward pass. Any thread may call this.
@@ -385,17 +251,15 @@ class Work:
         Raises:
             ValueError: If the sample cannot be read.
         """
-        sample = replace(
-            self.data.read(ref, *members),
-            class_names=self.classes.names,
-            has_class_target=self.answer is None,
-        )
-        if self.classes.model_indices is not None:
-            sample = remap_sample_label(sample, self.classes.model_indices)
-        if "json" in sample.members and self.answer is None and self._renumbers_labels:
-            record = renumber_box_classes(sample.members["json"], self._find_output_of_number)
-            sample = replace(sample, members={**sample.members, "json": record})
-        return sample
+        sample = self.data.read(ref, *members)
+        return match_sample(sample, self.data, self.classes, has_class_target=self.answer is None)
+
+    def stamp_external_inputs(self) -> list[object]:
+        """Return values that change with the files outside the shards that `read_sample` reads.
+
+        When they change, the stored rows are compared with their samples.
+        """
+        return []
 
     def add_result_inputs(self, sample: Sample, key: str, target: int | None = None) -> Sample:
         """Add to a sample's `content` what only one result reads, such as its metric's boxes.
@@ -403,26 +267,6 @@ class Work:
         `target` is the explained class, once it is known.
         """
         return sample
-
-    def _add_annotation_inputs(self, sample: Sample, members: Sequence[str]) -> Sample:
-        """Add members that were read without being hashed to a sample's `content`."""
-        inputs = {name: sample.members[name] for name in members if name in sample.members}
-        if inputs:  # A metric may choose the annotations of a class by its name.
-            inputs[CLASSES_INPUT] = self._class_names_hash.encode()
-        return add_inputs(sample, inputs)
-
-    @cached_property
-    def _renumbers_labels(self) -> bool:
-        """Whether the labels are numbered otherwise than the outputs, and not matched by names."""
-        is_mapped = self.classes.model_indices is not None and not self.data.has_own_names
-        return is_mapped or self.data.class_outputs is not None or self.data.counts_labels_from_one
-
-    def _find_output_of_number(self, label: int) -> int:
-        """Convert a number like a label. A number that is no label is taken as an output."""
-        label -= self.data.counts_labels_from_one
-        if label not in (self.classes.model_indices or {}):
-            return label
-        return next(iter(self.classes.get_outputs(label)), -1)
 
     def load_image(self, ref: SampleRef) -> tuple[Sample, Tensor]:
         """Read a sample, decode its image and apply the model's preprocessing.
@@ -459,91 +303,6 @@ class Work:
             if draw.is_for_mosaic:
                 view = replace(view, partners=(yield from draws.draw(draw, target)))
         return view, add_inputs(sample, inputs).content
-
-    def check_draws(self, sample: Sample, target: int, content: str) -> dict[str, bool]:
-        """Return whether each draw that a stored row shares with this work is still the same.
-
-        The result is empty for an image of another split.
-        """
-        stored = {name: x for name, x in split_content(content).items() if name in self.draws}
-        if not (stored and self.candidates):
-            return {}
-        try:
-            draws = ImageDraws(self.candidates, sample)
-        except ValueError:
-            return {}
-        return {
-            name: draws.matches(stored[name], draw, self.list_avoided_classes(draw, sample, target))
-            for name, draw in self.draws.items()
-            if name in stored
-        }
-
-    @property
-    def needs_labels(self) -> bool:
-        """Whether a row depends on the output for which a label stands."""
-        metrics = self.metrics.values()
-        return self.target == "label" or any(MetricTraits(x).reads_labels for x in metrics)
-
-    def check_labels(self, refs: Iterable[SampleRef]) -> None:
-        """Warn if needed labels have classes without an output, and check that labels exist.
-
-        The samples are read only if the run explains the labels, or if `dataset.label` is not the
-        default.
-
-        `refs` are the first few samples. `UsageError` is raised if none of them has a label, or if
-        labels are explained but no dataset class is a class of the model.
-        """
-        if self.classes.warning and self.needs_labels:
-            if self.target == "label" and self.classes.has_no_common_class:
-                raise UsageError(f"target=label: {self.classes.warning}")
-            logger.warning("labels: %s", self.classes.warning)
-        expects_labels = self.target == "label" or self.data.label != "cls"
-        if expects_labels and self.answer is None:
-            check_samples_have_labels(self.data, refs)
-
-    def find_requested_class(
-        self, sample: Sample, image_CHW: Tensor
-    ) -> EngineCoroutine[int | None]:
-        """Return `get_requested_class`, or run the model to find the class of a rank."""
-        if rank := parse_rank(self.target):
-            return (yield from find_class_of_rank(image_CHW, rank))
-        return self.get_requested_class(sample)
-
-    def get_requested_class(self, sample: Sample) -> int | None:
-        """Return the class index that the setting `target` selects, or None if the model decides.
-
-        A missing, ambiguous or negative label raises `ValueError`.
-        """
-        if isinstance(self.target, str) and self.target != "label":
-            return None
-        target = self.target if isinstance(self.target, int) else sample.label
-        if target is None:
-            raise ValueError("The sample has no label to explain. Use target=prediction.")
-        if self.target == "label" and sample.same_name_labels:
-            indices = " and ".join(map(str, (sample.label, *sample.same_name_labels)))
-            raise ValueError(
-                f"The sample's label is ambiguous, because it is the name of the classes {indices}."
-                " Use target=prediction."
-            )
-        if target < 0:
-            raise ValueError(
-                f"Class {target} is not one of the model's classes. Correct the label, or use "
-                "target=prediction."
-            )
-        return target
-
-    def select_target(self, requested_class: int | None, prediction: int, n_classes: int) -> int:
-        """Return the class to explain, once the model has classified the image.
-
-        A requested class for which the model has no output raises `ValueError`.
-        """
-        target = prediction if requested_class is None else requested_class
-        if target >= n_classes:
-            raise ValueError(
-                f"Class {target} is not one of the model's {n_classes} classes. Use a model that "
-                "was trained on this dataset, or use target=prediction."
-            )
-        return target
 
     def build_failed_rows(
         self,

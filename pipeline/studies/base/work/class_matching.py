@@ -7,11 +7,13 @@ label is only meaningful to a model after it has been converted to the model's c
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
+from functools import cached_property
 from typing import Any, Literal
 
 import numpy as np
 
 from ....core.class_ranks import parse_rank
+from ....core.components import compute_fingerprint
 from ....data.classes.class_matching import (
     ClassMapping,
     ClassSpellings,
@@ -59,6 +61,11 @@ class ClassMatch:
     def get_outputs(self, label: int) -> tuple[int, ...]:
         """Convert a dataset's label to the model's outputs, which are none if it has no match."""
         return (label,) if self.model_indices is None else self.model_indices.get(label, ())
+
+    @cached_property
+    def names_hash(self) -> str:
+        """The hash of the names of the model's classes."""
+        return compute_fingerprint(list(self.names))
 
     @property
     def has_no_common_class(self) -> bool:

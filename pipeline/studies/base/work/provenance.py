@@ -49,7 +49,7 @@ def build_provenance(
     }
     by_method = _describe_methods(work)
     parts = []
-    for results in group_by_scoring(work.list_results()):
+    for results in group_by_scoring(work.identity.list_results()):
         part = shared | describe_results(results, settings) | {"draws": list(results[0].draws)}
         for name, values in by_method.items():
             part[name] = {x.method: values[x.method] for x in results if x.method in values}

@@ -27,6 +27,8 @@ from pixel_quorum.errors import UsageError
 from pixel_quorum.jobs import run as main_job
 from pixel_quorum.models.library_patches import list_library_patches
 from pixel_quorum.runtime.run.session import RunSession
+from pixel_quorum.studies.base.registry import build_checks
+from pixel_quorum.studies.base.work.samples import iter_spread_refs
 from tests.support import paper
 from tests.support import plain_curves as plain
 from tests.support.commands import run_job_inline
@@ -271,9 +273,9 @@ def test_repeat_calls_a_function_once_although_it_also_groups_the_players(capsys
     assert capsys.readouterr().out.count("called") == 1
 
     work = build(main_job.main.settings(settings))
-    *_, network = work.iter_trial_subjects(main_job.main.settings(settings))
+    *_, network = build_checks(work).iter_trial_subjects()
     assert network.role == "network"
-    work.read_trial_image(next(work.iter_spread_refs(1)), network)
+    build_checks(work).read_trial_image(next(iter_spread_refs(work.data, 1)), network)
     assert "called" not in capsys.readouterr().out, "The driver would have run the function."
 
 

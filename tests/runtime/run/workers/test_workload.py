@@ -15,6 +15,7 @@ from pixel_quorum.runtime.run.workers import actors, placement
 from pixel_quorum.runtime.run.workers.gpu_usage import describe_gpu_usage
 from pixel_quorum.runtime.run.workers.pace import Pace, StepPlan
 from pixel_quorum.runtime.run.workers.workload import Workload
+from pixel_quorum.studies.base.registry import build_costs
 from tests.support.one_image import build_curves_work
 
 GB = 2**30
@@ -124,9 +125,11 @@ def test_a_plugin_keeps_a_whole_gpu(small_model):
         pass
 
     nested = Subset(score=Target(), search=OwnSearch())
-    assert not build_curves_work(small_model, methods={"own": nested}).can_share_gpu
-    assert build_curves_work(small_model).can_share_gpu
-    assert not build_curves_work(small_model, methods={"own": OwnMethod()}).can_share_gpu
+    assert not build_costs(build_curves_work(small_model, methods={"own": nested})).can_share_gpu
+    assert build_costs(build_curves_work(small_model)).can_share_gpu
+    assert not build_costs(
+        build_curves_work(small_model, methods={"own": OwnMethod()})
+    ).can_share_gpu
 
 
 @pytest.mark.parametrize(("node", "is_kept"), [(CPU_NODE, True), (GPU_NODE, False)])
