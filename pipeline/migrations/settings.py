@@ -92,6 +92,7 @@ def upgrade_settings(stored: Any, metric_name: str = "") -> Any:
     settings = upgrade_components(stored)
     if not isinstance(settings, dict):
         return settings
+    settings.pop("names", None)  # It only repeated the names in the rows' columns.
     if metric := settings.pop("judge", None):
         settings["metrics"] = {metric_name or _derive_metric_name(metric): metric}
     engine = settings.get("engine")

@@ -85,3 +85,7 @@ def test_the_former_precision_verified_becomes_fp32():
 def test_a_command_cannot_name_a_stored_path():
     with pytest.raises(UsageError, match="is not part of Pixel Quorum"):
         build_component({"_target_": "pipeline.masking.zero.Zero"})
+
+
+def test_the_former_setting_names_is_dropped():
+    assert upgrade_settings({"names": {"model": "timm"}, "target": "label"}) == {"target": "label"}

@@ -1,22 +1,17 @@
 """Determine whether a higher value of a measure is better. All other code uses this module.
 
-A metric declares its `measures`, or only `more_is_better`, which maps their names to True or False
-for both objectives, or to None for the rule of a curve that takes the most important players first:
-more is better for insertion, and less is better for deletion. That rule also holds for an area such
-as `auc_probability`, and is swapped if the name ends in `_least_first`. Any other measure has no
-direction until its metric declares one.
+A metric declares each direction in its `measures`. `Measure.more_is_better` is True or False for
+both objectives, or None for the rule of a curve that takes the most important players first: more
+is better for insertion, and less is better for deletion. That rule is also the default for an area
+such as `auc_probability`, and is swapped if the name ends in `_least_first`. Any other measure has
+no direction until its metric declares one.
 """
 
 import re
 from typing import Any
 
-from .measures import (
-    Directions,
-    find_builtin_metrics,
-    get_declared_measures,
-    read_boolean,
-    select_directions,
-)
+from ...errors import UsageError
+from .measures import Directions, find_builtin_metrics, get_declared_measures
 
 CURVE_QUANTITIES = ("probability", "log_odds", "logit", "top1", "accuracy", "output")
 MORE_IS_BETTER = {1: True, -1: False, 0: None}
@@ -36,10 +31,17 @@ def is_estimated_measure(measure: str) -> bool:
 
 def get_declared_directions(metric: Any) -> dict[str, bool | None]:
     """Return the directions that a metric or its class declares, which are none by default."""
-    declared = getattr(metric, "more_is_better", select_directions(get_declared_measures(metric)))
+    if hasattr(metric, "more_is_better"):  # Ignoring it could reverse a ranking.
+        metric_class = metric if isinstance(metric, type) else type(metric)
+        raise UsageError(
+            f"metrics: {metric_class.__name__} has an attribute more_is_better, which is not read. "
+            "Remove it, and declare each direction in the attribute measures, as in "
+            'measures = {"my_measure": Measure(more_is_better=True)}.'
+        )
     return {
-        name: None if value is None else read_boolean("more_is_better", value)
-        for name, value in dict(declared).items()
+        name: measure.more_is_better
+        for name, measure in get_declared_measures(metric).items()
+        if measure.more_is_better != "unknown"
     }
 
 

@@ -1,7 +1,7 @@
 """The form that a metric takes under the setting `curve_points`."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
@@ -9,7 +9,8 @@ from ...core.components import get_component_name
 from ...inference.game import Game, Objective
 from ..methods import Attribution
 from .curve_sampling import choose_stride
-from .direction import ESTIMATE_PREFIX, get_declared_directions
+from .direction import ESTIMATE_PREFIX
+from .measures import Measures, get_declared_measures
 from .pixel_steps import PixelSteps
 from .protocol import Metric, MetricTask, MetricTraits
 from .regions import Regions
@@ -41,9 +42,9 @@ class Estimated:
         return MetricTraits(self.metric).ranks_pixels
 
     @property
-    def more_is_better(self) -> Mapping[str, bool | None]:
-        """Whether a higher value is better, for each measure of the wrapped metric."""
-        return get_declared_directions(self.metric)
+    def measures(self) -> Measures:
+        """The declarations of the wrapped metric."""
+        return get_declared_measures(self.metric)
 
     @property
     def scored_objectives(self) -> Sequence[Objective]:

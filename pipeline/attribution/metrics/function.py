@@ -28,12 +28,10 @@ from .importance import HeatmapScale, apply_heatmap_scale, compute_pixel_importa
 from .labels import read_labels
 from .masks import MaskReader
 from .measures import (
-    Directions,
     Measure,
     Measures,
     find_builtin_metrics,
     read_boolean,
-    select_directions,
 )
 from .protocol import MetricTask
 from .quantus_objects import QuantusMetric, adapt_network, list_quantus_classes
@@ -94,17 +92,15 @@ class FunctionMetric(MaskReader, UserFunction, place="metric"):
         return f"own_{self.name}" if is_taken or self.name.startswith(AREA_PREFIXES) else self.name
 
     @property
-    def more_is_better(self) -> Directions:
-        """The direction. A process that may not load it gets UsageError, and reads the metadata."""
-        if self.better == "declared":
-            return select_directions({self.measure: self._declaration.measure})
-        return {self.measure: self.better == "higher"}
-
-    @property
     def measures(self) -> Measures:
-        """What the function's attributes declare. It raises UsageError like `more_is_better`."""
-        direction = self.more_is_better.get(self.measure, "unknown")
-        return {self.measure: replace(self._declaration.measure, more_is_better=direction)}
+        """What the function's attributes declare, with the direction of `better` if that is set.
+
+        A process that may not load the function gets UsageError, and reads the metadata instead.
+        """
+        measure = self._declaration.measure
+        if self.better != "declared":
+            measure = replace(measure, more_is_better=self.better == "higher")
+        return {self.measure: measure}
 
     @property
     def reads_magnitudes(self) -> bool:

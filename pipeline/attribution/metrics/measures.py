@@ -11,7 +11,7 @@ from typing import Any, ClassVar, Literal
 
 import numpy as np
 
-from ...core.components.limits import Component
+from ...core.components.limits import AUC_COLUMNS, Component
 from ...errors import UsageError
 
 UNIT_RANGE = (0.0, 1.0)
@@ -84,15 +84,9 @@ Directions = Mapping[str, bool | None]
 
 
 class BaseMetric(Component):
-    """An optional base class of metrics. It derives `more_is_better` from `measures`."""
+    """An optional base class of metrics."""
 
     measures: ClassVar[Measures] = {}
-    more_is_better: ClassVar[Directions] = {}
-
-    def __init_subclass__(cls, place: str = "") -> None:
-        super().__init_subclass__(place)
-        if "measures" in vars(cls) and "more_is_better" not in vars(cls):
-            cls.more_is_better = select_directions(cls.measures)
 
 
 def read_boolean(name: str, value: object) -> bool:
@@ -102,11 +96,6 @@ def read_boolean(name: str, value: object) -> bool:
     return bool(value)
 
 
-def select_directions(measures: Measures) -> dict[str, bool | None]:
-    """Return whether more is better, for each measure that declares it."""
-    return {name: x.more_is_better for name, x in measures.items() if x.more_is_better != "unknown"}
-
-
 def get_declared_measures(metric: Any) -> Measures:
     """Return `measures` of a metric or its class, which is empty by default."""
     return getattr(metric, "measures", {})
@@ -114,6 +103,8 @@ def get_declared_measures(metric: Any) -> Measures:
 
 def get_own_measures(metric: Any) -> dict[str, Measure]:
     """Return those declarations of a metric that no built-in metric makes. Rows store them."""
+    if type(metric) in find_builtin_metrics().values():
+        return {}
     declared = get_declared_measures(metric)
     return {name: x for name, x in declared.items() if x != find_measure(name)}
 
@@ -126,8 +117,16 @@ def find_measure(name: str, own_measures: Measures | None = None) -> Measure:
 
 @cache
 def find_builtin_metrics() -> Mapping[str, type[BaseMetric]]:
-    """Map the name of each built-in measure to the class that declares it."""
-    return {name: cls for cls in _iter_metric_classes() for name in cls.measures}
+    """Map the name of each built-in measure to the class that declares it.
+
+    The AUC columns are left out, because all metrics with a curve share them.
+    """
+    return {
+        name: cls
+        for cls in _iter_metric_classes()
+        for name in cls.measures
+        if name not in AUC_COLUMNS
+    }
 
 
 def _iter_metric_classes() -> Iterator[type[BaseMetric]]:

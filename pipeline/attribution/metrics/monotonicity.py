@@ -5,7 +5,6 @@ important players vanish first. The measure is the fraction of steps at which th
 probability does not fall (insertion) or does not rise (deletion).
 """
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import ClassVar
 
@@ -32,13 +31,10 @@ class Monotonicity(BaseMetric):
     measures: ClassVar[Measures] = {
         "monotonicity": Measure(
             more_is_better=True, value_range=UNIT_RANGE, follows_confidence=True
-        )
-    }
-    more_is_better: ClassVar[Mapping[str, bool]] = {
-        "monotonicity": True,
+        ),
         # The important players appear last and vanish first, so both curves should be low.
-        "auc_probability": False,
-        "auc_top1": False,
+        "auc_probability": Measure(more_is_better=False),
+        "auc_top1": Measure(more_is_better=False),
     }
     reads_pixels: ClassVar[bool] = False
 

@@ -18,7 +18,6 @@ class Metric(Protocol):
 
     - `measures`: A mapping from each name in the column `measure` to its `Measure`, which holds its
       title, direction, range, definition and tolerance.
-    - `more_is_better`: A mapping from these names to their direction alone, which takes precedence.
     - `has_curve`: False if the value does not depend on the objective. The default is True.
     - `reads_pixels`: True if it calls `compute_pixel_importance`, which then returns the heatmap at
       its own resolution. False if it scores the players, so that its results say "over patches".

@@ -10,7 +10,7 @@ EXECUTION_SETTINGS = ("out", "cluster", "lock", "tracking", "retry", "max_failed
 SETTINGS_WITHOUT_EFFECT = (
     *EXECUTION_SETTINGS,
     *("label_check", "plugins", "until"),  # They decide whether a row is computed.
-    *("names", "display_names", "published", "table"),  # They decide how it is shown.
+    *("display_names", "published", "table"),  # They decide how it is shown.
 )
 """The one list of the settings on which no value of a row depends."""
 

@@ -19,7 +19,7 @@ from ...core.system.credentials import redact_secrets
 from ...core.system.share_links import hide_links, note_links
 from ...studies.base import StudySummary
 
-ALSO_LOGGED = ("out", "plugins", "until", "names", "display_names")
+ALSO_LOGGED = ("out", "plugins", "until", "display_names")
 """These settings affect no row, but are logged. They thus enter the names of runs."""
 NAME_RULES = {
     "artifact": (r"[^a-zA-Z0-9_.-]", 128),

@@ -64,10 +64,10 @@ def test_unusable_function_names_its_fault(tiny_model, metric, message):
 def test_function_declares_its_direction_and_never_passes_for_a_builtin_measure():
     def sparseness(heatmaps, power): ...
 
-    assert wrap_metric_function(sparseness).more_is_better == {}
+    assert get_declared_directions(wrap_metric_function(sparseness)) == {}
     vars(sparseness)["more_is_better"] = False
     metric = wrap_metric_function(partial(sparseness, power=2))
-    assert metric.more_is_better == {"own_sparseness": False}
+    assert get_declared_directions(metric) == {"own_sparseness": False}
 
 
 def declare(**attributes):
@@ -102,7 +102,8 @@ def test_declaration_without_a_clear_reading_is_refused(name, value):
 @pytest.mark.parametrize(("value", "expected"), [(0, False), (1, True), (np.False_, False)])
 def test_numeric_truth_value_becomes_a_boolean(value, expected):
     metric = wrap_metric_function(declare(more_is_better=value, needs_controls=value))
-    assert metric.more_is_better["peak"] is metric.measures["peak"].needs_controls is expected
+    measure = metric.measures["peak"]
+    assert measure.more_is_better is measure.needs_controls is expected
 
 
 @pytest.mark.parametrize("value", [None, "false"])
@@ -112,11 +113,19 @@ def test_setting_replaces_an_unclear_direction(value):
 
 
 def test_direction_of_a_class_is_a_boolean_or_follows_the_objective():
-    directions = get_declared_directions(SimpleNamespace(more_is_better={"area": None}))
+    metric = SimpleNamespace(measures={"area": Measure(more_is_better=None)})
+    directions = get_declared_directions(metric)
     assert get_direction_sign("area", "insertion", directions) == 1
     assert get_direction_sign("area", "deletion", directions) == -1
     with pytest.raises(UsageError, match="more_is_better"):
-        get_declared_directions(SimpleNamespace(more_is_better={"area": "false"}))
+        Measure(more_is_better="false")  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("measures", [{}, {"auc_probability": Measure(more_is_better=True)}])
+def test_direction_outside_the_measures_of_a_class_is_refused(measures):
+    metric = SimpleNamespace(measures=measures, more_is_better={"auc_probability": False})
+    with pytest.raises(UsageError, match=r"Remove it, and declare .* Measure\(more_is_better="):
+        get_declared_directions(metric)
 
 
 @pytest.mark.usefixtures("without_report")
@@ -155,7 +164,7 @@ def test_quantus_object_gives_its_auc_and_direction_and_keeps_no_state(tiny_mode
         torch.trapezoid(HEATMAPS[:, 0].double()).tolist()
     )
     assert not metric.all_evaluation_scores
-    assert wrap_metric_function(metric).more_is_better == {"Flipping": False}
+    assert get_declared_directions(wrap_metric_function(metric)) == {"Flipping": False}
     assert wrap_metric_function(Flipping("LOCALISATION")).reads_masks
     with pytest.raises(ValueError, match="computes further explanations"):
         score(tiny_model, Flipping("ROBUSTNESS"))

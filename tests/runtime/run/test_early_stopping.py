@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
+from pixel_quorum.attribution.metrics.direction import get_declared_directions
 from pixel_quorum.attribution.metrics.monotonicity import Monotonicity
 from pixel_quorum.core.storage import RunDir, Writer
 from pixel_quorum.core.storage.writer import register_writer
@@ -131,9 +132,8 @@ def test_early_stopping_knows_when_a_lower_auc_is_better(tmp_path, work, monkeyp
     rows = [row | {"measure": "monotonicity"} for key in KEYS for row in make_pair(key)]
     judge = {"_target_": "pixel_quorum.attribution.metrics.monotonicity.Monotonicity"}
     write_parts(tmp_path / "run", (rows, make_provenance("x", judge=judge) | FINGERPRINTS))
-    results = [
-        replace(x, directions=Monotonicity.more_is_better) for x in work.identity.list_results()
-    ]
+    directions = get_declared_directions(Monotonicity)
+    results = [replace(x, directions=directions) for x in work.identity.list_results()]
     monkeypatch.setattr(type(work.identity), "list_results", lambda _: results)
     assert make_stopper(tmp_path / "run", work).finish().verdict == "worse"
 

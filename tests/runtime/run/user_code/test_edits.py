@@ -33,6 +33,7 @@ MINE = """
 from dataclasses import dataclass
 import torch
 from pixel_quorum.attribution.methods import HeatMap
+from pixel_quorum.attribution.metrics import Measure
 from mine_helpers import saturation
 
 SIGN = -1
@@ -47,7 +48,7 @@ class Plug(HeatMap):
 
 @dataclass(frozen=True, kw_only=True)
 class First:
-    more_is_better = {"first": True}
+    measures = {"first": Measure(more_is_better=True)}
     def forwards(self, n_players):
         return 0
     def judge(self, attribution, objective, game):
