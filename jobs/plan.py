@@ -49,13 +49,14 @@ def main(config: PlanConfig, settings: dict[str, Any]) -> None:
     from pixel_quorum.curves.planning.text import PricedRun, format_command, format_sizes
     from pixel_quorum.curves.run import prepare_run
     from pixel_quorum.data.summary import summarize_dataset
+    from pixel_quorum.inference.acceleration import pack_weights, supports_mixed_precision
     from pixel_quorum.preflight.mixed_precision import try_mixed_precision
     from pixel_quorum.studies.base.work import load_configured_model
 
     evaluation = prepare_run(settings)
     device = choose_device()
     _print_progress("Loading the model")
-    work = build(evaluation, model=load_configured_model(settings, device).with_packed_weights())
+    work = build(evaluation, model=pack_weights(load_configured_model(settings, device)))
     _print_progress("Indexing the dataset")
     print(summarize_dataset(work.data), flush=True)
     refs = list(work.data.index())
@@ -88,7 +89,7 @@ def main(config: PlanConfig, settings: dict[str, Any]) -> None:
     images = format_count(run.n_images, "images")
     print(f"{config.dataset['name']}: {images}. The times are for one {device} of this machine.")
     print(run.format_costs(), flush=True)
-    if config.engine.precision == "fp32" and work.model.supports_mixed_precision:
+    if config.engine.precision == "fp32" and supports_mixed_precision(work.model):
         print(run.describe_mixed_precision(try_mixed_precision(work)))
     lines = [] if pilot else [run.describe_curve_points()]
     lines += [*run.list_caveats(), *work.scorings[0].metric_list.describe_gaps()]

@@ -30,6 +30,7 @@ from pixel_quorum.core.components import build_component, compute_fingerprint, d
 from pixel_quorum.data import Sample
 from pixel_quorum.data.shards import Shards
 from pixel_quorum.errors import UsageError
+from pixel_quorum.inference.acceleration import pack_weights
 from pixel_quorum.inference.engine import Engine
 from pixel_quorum.inference.game import (
     Coalitions,
@@ -300,7 +301,7 @@ def load_bench(options: argparse.Namespace, players: Players, device: str = "cpu
 
     Without `--masking`, a Vision Transformer gets `token_drop`, and any other model `zero`.
     """
-    model = read_model_component(options.model).load(device).with_packed_weights()
+    model = pack_weights(read_model_component(options.model).load(device))
     name = options.masking or ("zero" if model.transformer is None else "token_drop")
     return Bench(model=model, players=players, masking=resolve_component("masking", name))
 

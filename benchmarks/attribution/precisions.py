@@ -27,8 +27,8 @@ from pixel_quorum.analysis.statistics.intervals import estimate_mean
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.core.system.devices import choose_device
 from pixel_quorum.curves.rows import CURVES
+from pixel_quorum.inference.acceleration.passes import MIXED_DTYPES
 from pixel_quorum.jobs import run
-from pixel_quorum.models import Model
 from pixel_quorum.runtime.run.workers.worker_core import WorkerCore
 
 SETTINGS = ("cluster.actors=0", "cluster.threads=1", "tracking=disabled", "report=false")
@@ -96,7 +96,7 @@ def main() -> None:
     full = compute_aucs(out / "fp32", arguments)
     with ExitStack() as stack:
         if options.fp16:
-            stack.enter_context(patch.object(Model, "mixed_dtype", torch.float16))
+            stack.enter_context(patch.dict(MIXED_DTYPES, cpu=torch.float16))
         mixed = compute_aucs(out / name, [*arguments, "engine.precision=mixed"])
     if all(format_change(full[names], aucs) == "0" for names, aucs in mixed.items()):
         raise SystemExit("engine.precision=mixed had no effect.")

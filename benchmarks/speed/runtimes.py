@@ -30,9 +30,10 @@ from pixel_quorum.audits.fast_copies.features import FeatureNetwork
 from pixel_quorum.audits.fast_copies.int8 import export_features
 from pixel_quorum.audits.fast_copies.quantization import quantize_convolutions
 from pixel_quorum.core.system.devices import has_native_bf16
+from pixel_quorum.inference.acceleration import get_acceleration, pack_weights, use_mixed_precision
+from pixel_quorum.inference.acceleration.packed_linears import is_packing_faster
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.models import Model
-from pixel_quorum.models.cpu_passes.packed_linears import is_packing_faster
 from pixel_quorum.models.onnx_runtime import open_session, run_in_threads
 from pixel_quorum.models.timm import TimmModel
 
@@ -92,7 +93,7 @@ def build_runtimes(model: Model, path: Path, *, reads_tokens: bool) -> dict[str,
     def run_masked(worker: Model, x: Tensor) -> Tensor:
         if not reads_tokens:
             return worker.encode_masked(x)
-        with worker.autocast():
+        with get_acceleration(worker).autocast(worker.device):
             return network(x)
 
     export_features(model, path, reads_tokens=reads_tokens)
@@ -103,14 +104,14 @@ def build_runtimes(model: Model, path: Path, *, reads_tokens: bool) -> dict[str,
         n_calls = min(len(x), torch.get_num_threads()) if reads_tokens else len(x)
         return run_in_threads(session, [x.numpy()], n_calls)
 
-    worker = model.with_packed_weights()
+    worker = pack_weights(model)
     runtimes: dict[str, Runtime] = {
         "PyTorch fp32 (a worker)": partial(run_masked, worker),
         "PyTorch fp32 (not packed)": network,
         "ONNX Runtime fp32": run_session,
     }
     if has_native_bf16():
-        runtimes["PyTorch mixed (a worker)"] = partial(run_masked, worker.with_mixed_precision())
+        runtimes["PyTorch mixed (a worker)"] = partial(run_masked, use_mixed_precision(worker))
     return runtimes
 
 
@@ -174,7 +175,7 @@ def main() -> None:
     model = TimmModel(name=options.model).load()
     if options.compile:
         runtimes: dict[str, Runtime] = {
-            "PyTorch fp32 (a worker)": model.with_packed_weights().encode_masked,
+            "PyTorch fp32 (a worker)": pack_weights(model).encode_masked,
             "torch.compile fp32": torch.compile(model.body, options={"freezing": True}),
         }
     else:

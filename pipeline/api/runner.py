@@ -20,6 +20,7 @@ from ..core.system.counts import join_words
 from ..core.system.progress_bars import open_progress_bar
 from ..curves.explainer import Explainer, segment_by_heatmap
 from ..errors import UsageError
+from ..inference.acceleration import pack_weights, use_mixed_precision
 from ..inference.answers import Answer, attach_question, request_question
 from ..inference.engine import Engine
 from ..inference.engine.batching import MAX_IMAGES_IN_FLIGHT
@@ -77,11 +78,11 @@ def explain_stream(
     if precision not in ("fp32", "mixed"):
         raise UsageError(f"precision={precision!r}: Use fp32 or mixed.")
     if precision == "mixed":
-        model = model.with_mixed_precision()
+        model = use_mixed_precision(model)
     # A caller's hooks would not see the workers' faster passes.
     has_hooks = any(x._forward_hooks or x._forward_pre_hooks for x in model.module.modules())
     if not has_hooks and (n_images is None or n_images >= MIN_IMAGES_FOR_PACKING):
-        model = model.with_packed_weights(folds_norms=True)
+        model = pack_weights(model, folds_norms=True)
     measured = {}
     if model.is_mixed:
         items = iter(items)

@@ -21,6 +21,7 @@ from ..attribution.metrics.protocol import MetricTraits
 from ..core.components.plugin_errors import locate_plugin_error
 from ..core.system.error_messages import end_sentence, format_one_line
 from ..errors import UnusableMethodError, UsageError
+from ..inference.acceleration import use_mixed_precision
 from ..inference.engine import Engine, ForwardCounter, ProgramWrapper
 from ..inference.game import Query
 from ..inference.game.program import BatchReadout, CoalitionProgram, CoalitionRows
@@ -96,7 +97,7 @@ def run_dry_run(
         UsageError: If a component would fail on every image. The message starts with its setting.
     """
     if model.is_mixed:  # An overflow is found and reported by the comparison with fp32.
-        model = model.with_mixed_precision(False)
+        model = use_mixed_precision(model, False)
     image_CHW = make_example_image(model.preprocessing["input_size"])[0]
     session = ImageSession(model, View(image_CHW, model.preprocessing, blank=True), regions_HW, "")
     engine = Engine(model, counts_flops=False)

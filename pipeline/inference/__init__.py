@@ -6,4 +6,5 @@ Subpackages:
     masking: The fills of hidden players.
     players: Dividing an image into patches or superpixels.
     engine: Continuous batching on the device.
+    acceleration: Packed weights and mixed precision, with which the step runs a network faster.
 """

@@ -4,9 +4,7 @@ Loaders, which the setting `model` chooses from:
     timm, torchvision, transformers, clip, dual_encoder, own_network, functions, onnx_file,
     prediction_table.
 Steps that the loaders share:
-    weight_files, recorded_options, loading, examination, sources.
-Faster fp32 passes of CNNs in the workers:
-    cpu_passes.
+    weight_files, recorded_options, loading, examination, sources, conv_fusion.
 Networks that are not classifiers, which `questions` makes look like classifiers:
     tasks.
 Access to the inside of a network, for attribution methods:

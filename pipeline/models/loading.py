@@ -17,7 +17,7 @@ from ..core.system.error_messages import format_one_line
 from ..core.system.signatures import read_parameters
 from ..errors import UsageError
 from .classifier_head import compute_logits
-from .cpu_passes.conv_fusion import merge_layers
+from .conv_fusion import merge_layers
 from .examination import (
     BATCH_TOLERANCE,
     examine_network,

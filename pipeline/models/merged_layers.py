@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor, nn
 
-from .cpu_passes.conv_fusion import ONEDNN_ACTIVATION_NAMES
+from .conv_fusion import ONEDNN_ACTIVATION_NAMES
 from .layers import enter_all, get_module_device, get_module_dtype, make_example_image
 
 ORIGINAL_LAYERS = {"layers": "original"}

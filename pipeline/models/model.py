@@ -1,14 +1,13 @@
 """The `Model` class, through which all other packages use a network."""
 
 import copy
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, nullcontext
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any
+from typing import Any, ClassVar, Protocol
 
 import torch
-from torch import Tensor, fx, nn
+from torch import Tensor, nn
 
 from ..core.components import suggest_names
 from ..core.facts import TRANSFORM_KEY, Fact, Source, describe_inner_mean, describe_input
@@ -16,12 +15,7 @@ from ..errors import UsageError
 from .cam_layers import CamLayers, UnplacedMapsError, find_cam_layers
 from .classifier_head import ActivatedHead, BodyAndHead, split_classifier
 from .colours import Colours, Palette
-from .cpu_passes.conv_fusion import fold_and_fuse_copy, reproduces_logits
-from .cpu_passes.packed_convs import can_run_packed, pack_convolutions
-from .cpu_passes.packed_linears import PackedLinears, pack_linear_layers
-from .cpu_passes.shared_passes import SharingNetwork, share_passes
 from .feature_maps import FeatureMap, find_feature_map, tap_input
-from .half_weights import MaskedParts, cast_weights
 from .layer_outputs import record_layer_outputs
 from .layers import get_module_dtype, make_example_image
 from .logits_adapter import LogitsOf
@@ -33,11 +27,38 @@ from .sources import CONVENTIONS, MODEL_OBJECT, OUTPUT_KEY, describe_output, men
 from .tokens import TRIAL_LOCK, PlainTransformer, find_plain_transformer
 
 
+class Accelerator(Protocol):
+    """A faster way to compute a model's features. `inference.acceleration` prepares it."""
+
+    @property
+    def is_mixed(self) -> bool:
+        """Whether masked images are computed in 16 bits."""
+        ...
+
+    @property
+    def replaces_body(self) -> bool:
+        """Whether `encode` runs other layers than those of the model's module."""
+        ...
+
+    def forget_network(self) -> Accelerator:
+        """Return an accelerator with the same precision, which suits any network."""
+        ...
+
+    def encode(self, model: Model, x_BCHW: Tensor) -> Tensor:
+        """Return the result of `Model.encode`."""
+        ...
+
+    def encode_masked(self, model: Model, x_BCHW: Tensor) -> Tensor:
+        """Return the result of `Model.encode_masked`."""
+        ...
+
+
 @dataclass(frozen=True, kw_only=True)
 class Model:
     """A classifier in eval mode on one device, whose weights need no gradients.
 
     Attributes:
+        has_network: False for a stand-in that only looks up stored outputs.
         module: The network. It maps normalised images (B, C, H, W) to logits (B, K). Its layers may
             be merged for speed, so use `unmerged` to look inside.
         preprocessing: A timm data config: input_size, interpolation, mean, std, crop_pct and
@@ -51,7 +72,6 @@ class Model:
         cam_layer: The layer that CAM methods read. None selects the last feature map, or the last
             block of a Vision Transformer.
         output: The meaning of the logits.
-        is_mixed: Whether masked images are computed in 16 bits; see `with_mixed_precision`.
         class_names: The names by class index. Empty if the model does not provide them.
         has_imagenet_classes: Whether the weights are known to predict the 1,000 ImageNet classes.
         recorded_kwargs: The arguments of the network, such as its pooling, from its checkpoint.
@@ -59,9 +79,10 @@ class Model:
         sources: Where each key of `preprocessing` and `output` come from; see `facts`.
         imitates_gpu: Whether a CPU gets the batches of a GPU, in order to test or measure them.
         merged_network: `module` with the network from which a loader has derived it, or None.
-        compiled_step: The `CompiledStep` that evaluates masked images on a GPU, or None.
+        accelerator: Runs the passes faster than `module` does, or is None.
     """
 
+    has_network: ClassVar[bool] = True
     module: nn.Module
     preprocessing: dict[str, Any]
     palette: Palette | None = None
@@ -71,7 +92,6 @@ class Model:
     weights_hash: str = ""
     cam_layer: str | None = None
     output: OutputKind = "softmax"
-    is_mixed: bool = False
     class_names: Sequence[str] = ()
     has_imagenet_classes: bool = False
     recorded_kwargs: dict[str, Any] = field(default_factory=dict)
@@ -79,16 +99,12 @@ class Model:
     sources: dict[str, Source] = field(default_factory=dict, repr=False, compare=False)
     imitates_gpu: bool = False
     merged_network: MergedNetwork | None = field(default=None, repr=False, compare=False)
-    # `replace` resets these fields, so that they cannot outlive their module.
-    _packed_body: nn.Module | None = field(default=None, init=False, repr=False, compare=False)
-    _packed_linears: PackedLinears | None = field(
-        default=None, init=False, repr=False, compare=False
-    )
-    _shortened_body: Callable[[Tensor], Tensor] | None = field(
-        default=None, init=False, repr=False, compare=False
-    )
-    _half_parts: MaskedParts | None = field(default=None, init=False, repr=False, compare=False)
-    compiled_step: Any = field(default=None, init=False, repr=False, compare=False)
+    accelerator: Accelerator | None = field(default=None, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        # `replace` may have changed the module, and nothing derived from it may outlive it.
+        if self.accelerator is not None:
+            object.__setattr__(self, "accelerator", self.accelerator.forget_network())
 
     def encode(self, x_BCHW: Tensor) -> Tensor:
         """Compute the features that the classifier head reads.
@@ -99,8 +115,8 @@ class Model:
         Returns:
             The features (B, D). If `has_features` is False, they are the logits.
         """
-        if self._packed_body is not None and not torch.is_grad_enabled() and can_run_packed():
-            return self._packed_body(x_BCHW)
+        if self.accelerator is not None:
+            return self.accelerator.encode(self, x_BCHW)
         return self._parts.body(x_BCHW)
 
     def encode_masked(self, x_BCHW: Tensor) -> Tensor:
@@ -112,28 +128,9 @@ class Model:
         Returns:
             The features (B, D).
         """
-        if self.is_mixed and self.device.type == "cuda":  # Tensor cores need this layout.
-            x_BCHW = x_BCHW.contiguous(memory_format=torch.channels_last)
-        with self.autocast():
-            if self._half_parts is not None:
-                return self._half_parts.body(x_BCHW)
-            return (self._shortened_body or self.encode)(x_BCHW)
-
-    @contextmanager
-    def autocast(self) -> Iterator[None]:
-        """Give the body the precision and the kernels for masked images. The head stays outside."""
-        precision = kernels = nullcontext()
-        if self.is_mixed:
-            precision = torch.autocast(self.device.type, self.mixed_dtype)
-        if self._packed_linears is not None:
-            kernels = self._packed_linears.redirect()
-        with precision, kernels:
-            yield
-
-    @property
-    def masked_parts(self) -> MaskedParts:
-        """The body and its Vision Transformer for masked images. Run them under `autocast`."""
-        return self._half_parts or MaskedParts(self.body, self.transformer)
+        if self.accelerator is not None:
+            return self.accelerator.encode_masked(self, x_BCHW)
+        return self.encode(x_BCHW)
 
     def classify(self, features_BD: Tensor) -> Tensor:
         """Apply the classifier head.
@@ -245,7 +242,8 @@ class Model:
     @property
     def unmerged(self) -> Model:
         """This model with its layers as their author defined them, for code that reads a layer."""
-        is_plain = self.unmerged_module is self.module and self._packed_body is None
+        is_replaced = self.accelerator is not None and self.accelerator.replaces_body
+        is_plain = self.unmerged_module is self.module and not is_replaced
         return self if is_plain else self._unmerged
 
     @property
@@ -290,115 +288,30 @@ class Model:
         suggestion = suggest_names(name, [path for path, _ in network.named_modules() if path])
         raise UsageError(f"layer={name}: The model has no such module. {suggestion}")
 
-    def with_packed_weights(self, *, folds_norms: bool = False) -> Model:
-        """Return this model with its weights in the form in which its device computes fastest.
-
-        For a CPU, see `pixel_quorum.models.cpu_passes`. A GPU gains only in mixed precision.
-        The module is not changed, and its weights must not change afterwards. Passes with gradients
-        are not affected.
+    def with_accelerator(self, accelerator: Accelerator) -> Model:
+        """Return this model with another accelerator.
 
         Args:
-            folds_norms: Whether to fold the batch norms too, which a loader has already done.
-
-        Returns:
-            A model that shares its module with this one, and may hold a second copy of the weights.
-        """
-        if self.uses_gpu_batching:
-            lacks_half_weights = self.is_mixed and self._half_parts is None
-            return self._with_half_weights() if lacks_half_weights else self
-        if self.dtype != torch.float32:
-            return self
-        x_1CHW = self.make_example_image()
-        x_BCHW = torch.cat([x_1CHW, x_1CHW / 2]).contiguous(memory_format=torch.channels_last)
-        body = fold_and_fuse_copy(self.body, x_BCHW) if folds_norms else self.body
-        packed = pack_convolutions(body, x_BCHW)
-        if isinstance(packed, fx.GraphModule):
-            packed = share_passes(packed, x_1CHW) or packed
-        model = copy.copy(self)
-        object.__setattr__(model, "_packed_body", packed)
-        object.__setattr__(model, "_packed_linears", pack_linear_layers(self.body, x_BCHW))
-        object.__setattr__(model, "_shortened_body", self._shorten_body(x_1CHW))
-        return model
-
-    def _with_half_weights(self) -> Model:
-        """Return this model with a 16-bit copy of its body's weights, if it runs with the copy."""
-        parts = MaskedParts(self.body, self.transformer)
-        x_1CHW = self.make_example_image()
-        half_parts = cast_weights(parts, self.mixed_dtype, self.autocast, x_1CHW)
-        model = copy.copy(self)
-        object.__setattr__(model, "_half_parts", half_parts)
-        return model
-
-    def with_compiled_step(self, step: Any) -> Model:
-        """Return this model with another `compiled_step`.
-
-        Args:
-            step: A step that has been compiled for this model, or None for the plain step.
+            accelerator: An accelerator that was prepared for this model's module.
 
         Returns:
             A model that shares the module, and all that has been measured about it, with this one.
         """
-        if step is self.compiled_step:
-            return self
         model = copy.copy(self)
-        object.__setattr__(model, "compiled_step", step)
+        object.__setattr__(model, "accelerator", accelerator)
+        if model.is_mixed != self.is_mixed:
+            vars(model).pop("_unmerged", None)
         return model
 
-    @torch.no_grad()
-    def _shorten_body(self, x_1CHW: Tensor) -> Callable[[Tensor], Tensor] | None:
-        """Return a Vision Transformer's pass without the tokens that its head ignores, or None."""
-        vit = self.transformer
-        if not (vit and vit.is_whole_body and vit.network.can_shorten_last_block):
-            return None
-        return vit.encode if reproduces_logits(vit.encode, x_1CHW, self.body(x_1CHW)) else None
-
     @property
-    def shares_passes(self) -> bool:
-        """Whether `encode` computes only once what the rows of a batch have in common."""
-        return isinstance(self._packed_body, SharingNetwork)
+    def is_mixed(self) -> bool:
+        """Whether masked images are computed in 16 bits."""
+        return self.accelerator is not None and self.accelerator.is_mixed
 
     @property
     def uses_gpu_batching(self) -> bool:
         """Whether batches are built for the fewest operations instead of the least arithmetic."""
         return self.imitates_gpu or self.device.type != "cpu"
-
-    def with_mixed_precision(self, is_mixed: bool = True) -> Model:
-        """Return this model with masked images computed under autocast, or again in fp32.
-
-        The weights stay in fp32, and so do the last layer, gradients, `encode` and `logits`.
-        Nothing is compared with fp32 here; see `pixel_quorum.inference.game.precision_trial`.
-
-        Args:
-            is_mixed: The new value of `is_mixed`.
-
-        Returns:
-            A model that shares the module, and all that has been measured about it, with this one.
-
-        Raises:
-            UsageError: If `supports_mixed_precision` is False.
-        """
-        if is_mixed and not self.supports_mixed_precision:
-            raise UsageError(
-                "engine.precision=mixed: This needs a PyTorch classifier with float32 weights that "
-                "ends in a single linear layer, which stays in fp32. Use fp32, or bf16 for a "
-                "detector or a language model."
-            )
-        model = copy.copy(self)
-        vars(model).pop("_unmerged", None)
-        object.__setattr__(model, "is_mixed", is_mixed)
-        if is_mixed != self.is_mixed:
-            vars(model).update(_half_parts=None, compiled_step=None)
-        return model
-
-    @property
-    def supports_mixed_precision(self) -> bool:
-        """Whether the model is in fp32, and its last layer can be run apart from the others."""
-        return self.dtype == torch.float32 and self.has_features
-
-    @property
-    def mixed_dtype(self) -> torch.dtype:
-        """The 16-bit format of mixed precision. CPUs compute fast only in the coarser bfloat16."""
-        return torch.bfloat16 if self.device.type == "cpu" else torch.float16
 
     @property
     def has_features(self) -> bool:

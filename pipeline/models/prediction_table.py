@@ -4,7 +4,7 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, NoReturn
+from typing import Any, ClassVar, NoReturn
 
 import fsspec
 import numpy as np
@@ -93,6 +93,7 @@ class TableModel(Model):
         output_columns: The columns of the user's table that come from the model.
     """
 
+    has_network: ClassVar[bool] = False
     location: str
     n_outputs: int
     has_scores: bool
@@ -132,10 +133,6 @@ class TableModel(Model):
     @property
     def transformer(self) -> None:
         """None, because there is no network."""
-
-    def with_packed_weights(self, *, folds_norms: bool = False) -> Model:
-        """Return this model, which has no weights."""
-        return self
 
     def encode(self, x_BCHW: Tensor) -> NoReturn:
         """Raise UsageError, because there is no network."""

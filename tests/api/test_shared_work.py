@@ -11,12 +11,12 @@ from pixel_quorum.api.runner import open_image_game
 from pixel_quorum.attribution.methods.saliency import Saliency
 from pixel_quorum.attribution.metrics.regions import Regions
 from pixel_quorum.curves.explainer import Explainer
+from pixel_quorum.inference.acceleration.shared_passes import SharingNetwork
 from pixel_quorum.inference.engine import Engine
 from pixel_quorum.inference.game import OBJECTIVES
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.inference.players.patch_grid import PatchGrid
 from pixel_quorum.models import Model, build_resize_config
-from pixel_quorum.models.cpu_passes.shared_passes import SharingNetwork
 from tests.support import pets
 
 

@@ -9,6 +9,7 @@ from torch import nn
 from pixel_quorum.api import explain
 from pixel_quorum.audits.fast_copies import FastCopy
 from pixel_quorum.errors import UsageError
+from pixel_quorum.inference.acceleration import pack_weights, packed_convs
 from pixel_quorum.inference.masking.token_drop import (
     TokenDrop,
     can_pack_rows,
@@ -16,7 +17,6 @@ from pixel_quorum.inference.masking.token_drop import (
 )
 from pixel_quorum.inference.masking.zero import Zero
 from pixel_quorum.inference.players.patch_grid import PatchGrid
-from pixel_quorum.models.cpu_passes import packed_convs
 from tests.support.games import compute_masked_logits, prepare_masking
 from tests.support.plain_transformers import FAMILIES, build_family, make_images, wrap_as_model
 
@@ -138,7 +138,7 @@ def test_a_clamp_that_no_trial_image_reaches_survives_merging(path, way, monkeyp
     cnn, x_1CHW = build_cnn(), 300 * X_1CHW
     customise(cnn.get_submodule(path), way, lambda x: x.clamp(-8, 8))
     assert not torch.allclose(cnn(x_1CHW), build_cnn()(x_1CHW))
-    model = wrap_as_model(cnn).with_packed_weights(folds_norms=True)
+    model = pack_weights(wrap_as_model(cnn), folds_norms=True)
     torch.testing.assert_close(model.logits(x_1CHW), cnn(x_1CHW))
 
 

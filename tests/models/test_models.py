@@ -22,7 +22,7 @@ from torch import nn
 from pixel_quorum.api import explain
 from pixel_quorum.errors import UsageError
 from pixel_quorum.models import ImagePreprocessor, Model
-from pixel_quorum.models.cpu_passes.conv_fusion import FusedConv, fold_batch_norms, fuse_activations
+from pixel_quorum.models.conv_fusion import FusedConv, fold_batch_norms, fuse_activations
 from pixel_quorum.models.layers import make_example_image
 from pixel_quorum.models.loading import hash_weights
 from pixel_quorum.models.timm import TimmModel, read_preprocessing, resolve_weights_source

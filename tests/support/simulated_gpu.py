@@ -11,6 +11,7 @@ from unittest.mock import patch
 
 import torch
 
+from pixel_quorum.inference.acceleration import Acceleration, get_mixed_dtype
 from pixel_quorum.models import Model
 from pixel_quorum.runtime.run.workers.worker import Worker
 from tests.support.computing_gpu import DeviceRules, Event, use_computing_gpus
@@ -32,18 +33,27 @@ def measure_free_memory() -> int:
 @contextmanager
 def simulate_tensor_cores() -> Iterator[None]:
     """Apply the GPU's autocast to its tensors on the host, and make such batches faster."""
-    autocast = Model.autocast
+    autocast, encode_masked = Acceleration.autocast, Model.encode_masked
     last_batch = SimpleNamespace(is_mixed=False)
 
-    def autocast_on_host(model: Model) -> AbstractContextManager:
+    def autocast_on_host(
+        acceleration: Acceleration, device: torch.device
+    ) -> AbstractContextManager:
+        last_batch.is_mixed = acceleration.is_mixed
+        if acceleration.is_mixed:
+            return torch.autocast("cpu", get_mixed_dtype(device))
+        return autocast(acceleration, device)
+
+    def record_precision(model: Model, x_BCHW: torch.Tensor) -> torch.Tensor:
         last_batch.is_mixed = model.is_mixed
-        return torch.autocast("cpu", model.mixed_dtype) if model.is_mixed else autocast(model)
+        return encode_masked(model, x_BCHW)
 
     def measure_milliseconds(event: Event, later: Event) -> float:
         return 1 / MIXED_SPEEDUP if last_batch.is_mixed else 1.0
 
     with (
-        patch.object(Model, "autocast", autocast_on_host),
+        patch.object(Acceleration, "autocast", autocast_on_host),
+        patch.object(Model, "encode_masked", record_precision),
         patch.object(Event, "elapsed_time", measure_milliseconds),
     ):
         yield

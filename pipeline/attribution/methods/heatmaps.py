@@ -19,7 +19,7 @@ from ...inference.masking import WholeImageProgram
 from ...inference.players import downsample_heatmap
 from ...models import Model
 from ...models.batch_limits import find_batch_limits, map_within_limits
-from ...models.cpu_passes.conv_fusion import has_mergeable_layers
+from ...models.conv_fusion import has_mergeable_layers
 from ...models.merged_layers import ORIGINAL_LAYERS
 from .base import (
     Attribution,

@@ -21,6 +21,7 @@ import torch
 from ...core.counters import Counters
 from ...core.system.devices import NO_HANDLE_PHRASE, may_fit_in_smaller_batch, release_cached_memory
 from ...models import Model
+from ..acceleration import get_acceleration, use_compiled_step
 from .budget import (
     FULL_PADDED_BATCH_FRACTION,
     PADDED_SIGNIFICANT_BITS,
@@ -278,7 +279,11 @@ class Engine:
         max_tokens = MAX_CPU_BUDGET_GROWTH * tokens if self.model.device.type == "cpu" else None
         # Such a batch pays for one whole pass, and its time depends too much on its rows to
         # compare sizes.
-        if growing and getattr(program, "can_share_passes", False) and self.model.shares_passes:
+        if (
+            growing
+            and getattr(program, "can_share_passes", False)
+            and get_acceleration(self.model).shares_passes
+        ):
             tokens, growing = max_tokens or tokens, False
         return TokenBudget(tokens, growing, max_tokens)
 
@@ -354,7 +359,7 @@ class Engine:
             else:
                 flops_by_length[pool_length] = 0.0
         # The counter cannot see into compiled code.
-        model = self.model if flop_counter is None else self.model.with_compiled_step(None)
+        model = self.model if flop_counter is None else use_compiled_step(self.model, None)
         # Programs may rely on gradients, even if the engine's caller has turned them off.
         with torch.inference_mode(False), torch.enable_grad(), flop_counter or nullcontext():
             outputs = state.program.launch(model, pieces, self._count_forwards)

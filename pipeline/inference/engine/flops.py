@@ -5,7 +5,7 @@ from typing import Any
 
 from torch.utils.flop_counter import FlopCounterMode
 
-from ...models.cpu_passes.conv_fusion import FUSED_FLOP_FORMULAS
+from ...models.conv_fusion import FUSED_FLOP_FORMULAS
 
 
 class _NoModuleTracker(nullcontext):

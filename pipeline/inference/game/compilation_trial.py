@@ -5,6 +5,7 @@ import numpy as np
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...models import Model
 from ...models.customisation import has_customised_layers
+from ..acceleration import use_compiled_step
 from .outputs import Outputs
 from .pass_sample import PassSample, TimedPasses
 from .step import CompiledStep
@@ -32,7 +33,7 @@ def compile_step(sample: PassSample, rows_per_image: int) -> Model:
     if has_customised_layers(plain_model.module):
         raise CompilationError("The network has hooks or patched methods, which must keep running.")
     step = CompiledStep()
-    compiled_model = plain_model.with_compiled_step(step)
+    compiled_model = use_compiled_step(plain_model, step)
     try:
         sample.time_passes(rows_per_image, compiled_model)
         step.freeze()

@@ -10,6 +10,7 @@ from ...core.facts import GIVEN, Fact
 from ...core.system.devices import may_fit_in_smaller_batch
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...errors import UsageError
+from ..acceleration import get_mixed_dtype, pack_weights, use_mixed_precision
 from .outputs import Outputs
 from .pass_sample import PassSample, TimedPasses
 
@@ -113,11 +114,11 @@ def time_mixed_precision(sample: PassSample) -> PrecisionTrial:
 
 def _run_round(sample: PassSample, n_rows: int) -> tuple[PrecisionTrial, float, float]:
     """Return the changes, and the seconds of a pass in fp32 and in mixed precision."""
-    model = sample.model.with_mixed_precision()
+    model = use_mixed_precision(sample.model)
     if model.uses_gpu_batching:
-        model = model.with_packed_weights()
-    name = FORMAT_NAMES[model.mixed_dtype]
-    full = sample.time_passes(n_rows, model.with_mixed_precision(False))
+        model = pack_weights(model)
+    name = FORMAT_NAMES[get_mixed_dtype(model.device)]
+    full = sample.time_passes(n_rows, use_mixed_precision(model, False))
     try:
         mixed = sample.time_passes(n_rows, model)
     except Exception as error:

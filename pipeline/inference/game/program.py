@@ -13,6 +13,7 @@ from ...core.system.devices import copy_array_to_device
 from ...errors import UsageError
 from ...models import Model
 from ...models.questions import QuestionNetwork
+from ..acceleration import get_acceleration, use_mixed_precision
 from ..engine import ForwardCounter, ProgramWrapper
 from ..engine.budget import count_spare_rows
 from ..engine.device import to_host
@@ -142,7 +143,8 @@ class CoalitionProgram:
         rows = cast(PixelMasking, self.masking).gather_rows(model, parts, n_rows + n_spare_rows)
         padding = ((0, n_spare_rows), (0, max(0, COMPILED_CLASSES - n_classes)))
         index_BT = copy_array_to_device(np.pad(classes_BT, padding), model.device)
-        step = model.compiled_step.run if model.compiled_step else run_step
+        compiled_step = get_acceleration(model).compiled_step
+        step = compiled_step.run if compiled_step else run_step
         return step(model, rows, index_BT)
 
     def answer(
@@ -212,7 +214,7 @@ class FullPrecisionProgram(ProgramWrapper):
 
     def launch(self, model: Model, pieces: list[Any], count_forwards: ForwardCounter) -> Any:
         """Launch the wrapped program without autocast."""
-        return self.program.launch(model.with_mixed_precision(False), pieces, count_forwards)
+        return self.program.launch(use_mixed_precision(model, False), pieces, count_forwards)
 
 
 def _stack_requested_classes(pieces: list[CoalitionRows]) -> np.ndarray:

@@ -19,6 +19,7 @@ import torch
 from torch import Tensor
 
 from ...models import Model
+from ..acceleration import get_mixed_dtype
 from ..engine import Reply, Request, map_requests
 from ..masking import Masking
 from ..masking.black import Black
@@ -176,7 +177,7 @@ class ImageSession:
             regions_HW=self.regions_HW,
             masking=masking,
             tokens=isinstance(masking, TokenDrop) and supports_frozen_tokens(self.model),
-            mixed_dtype=self.model.mixed_dtype if self.model.is_mixed else None,
+            mixed_dtype=get_mixed_dtype(self.model.device) if self.model.is_mixed else None,
         )
         return game
 

@@ -16,6 +16,7 @@ from torch import Tensor
 from ...core.components.limits import Component, at_least, setting
 from ...models import Model
 from ...models.colours import mix_channels
+from ..acceleration import get_acceleration
 from ..engine.device import to_device
 from .composition import ResidentRows, convert_for_model
 from .multigrid import fill_harmonically
@@ -67,12 +68,13 @@ class LinearImputation(PixelMasking, Component, place="masking"):
         """Interpolate the hidden pixels of float32 images, and add noise to these pixels."""
         noise_CP = model.colours.noise_CP
         span = float(noise_CP.abs().sum(1).min())  # The narrowest range of a channel's values.
+        compiled_step = get_acceleration(model).compiled_step
         imputed_BCHW = fill_harmonically(
             images_BCHW,
             hidden_BHW,
             span,
             imitates_gpu=model.imitates_gpu,
-            fused_stencil=model.compiled_step and model.compiled_step.convolve,
+            fused_stencil=compiled_step and compiled_step.convolve,
         )
         draw_PHW = _draw_noise(self.seed, torch.Size([noise_CP.shape[1], *model.input_hw]))
         noise_CHW = to_device(mix_channels(self.noise * noise_CP, draw_PHW), model.device)

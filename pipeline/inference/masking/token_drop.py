@@ -23,6 +23,7 @@ from ...models.questions import get_network_class_name
 from ...models.tokens import PlainTransformer
 from ...models.tokens.packing import RowPacking, compute_packed_features
 from ...models.tokens.timm import TimmVit
+from ..acceleration import get_acceleration, get_masked_parts
 from ..engine import ForwardCounter, ObjectRows, Request
 from ..players import Players, build_blank_view
 from ..players.protocol import PlayersTraits
@@ -110,7 +111,7 @@ class TokenDrop:
 
         The coalitions may differ in their number of tokens only if `can_pack_rows` holds.
         """
-        body, transformer = model.masked_parts
+        body, transformer = get_masked_parts(model)
         assert transformer is not None
         images = [part.prepared for part in parts]
         visible = [sets_CN.numpy().take(image.host_player_L, 1) for image, sets_CN in parts]
@@ -118,14 +119,14 @@ class TokenDrop:
         if lengths_B.min() < lengths_B.max():
             packing = RowPacking(lengths_B, source_SD, pads=model.uses_gpu_batching)
             x_TD = packing.gather(source_SD, index_T)
-            with model.autocast():
+            with get_acceleration(model).autocast(model.device):
                 return compute_packed_features(body, x_TD, packing)
         index_BL = copy_array_to_device(index_T.reshape(len(lengths_B), lengths_B[0]), model.device)
         patch_indices_BL = None
         if transformer.network.has_rotary_positions:
             n_prefix = transformer.n_prefix_tokens
             patch_indices_BL = index_BL[:, n_prefix:] % len(images[0].tokens_LD) - n_prefix
-        with model.autocast():
+        with get_acceleration(model).autocast(model.device):
             return transformer.compute_features(source_SD[index_BL], patch_indices_BL)
 
 

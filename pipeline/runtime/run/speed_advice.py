@@ -41,6 +41,8 @@ class SpeedAdvisor:
 
     def advise(self, settings: Settings, worklist: Worklist, pool: WorkerPool) -> None:
         """Print the advice for a run that has images to compute."""
+        from ...inference.acceleration import supports_mixed_precision  # It imports PyTorch.
+
         work, n_forwards = worklist.work, self._n_runs * worklist.n_forwards
         if n_forwards < LONG_RUN_FORWARDS:
             return
@@ -52,7 +54,7 @@ class SpeedAdvisor:
             self._has_named_saving = True
             print(saving, flush=True)
         precision = read_options(ModelOptions, settings).engine.precision
-        could_be_mixed = precision == "fp32" and work.model.supports_mixed_precision
+        could_be_mixed = precision == "fp32" and supports_mixed_precision(work.model)
         if could_be_mixed and n_forwards >= TRIAL_FORWARDS:
             self._try_mixed_precision(work.kind.study, settings, pool)
 

@@ -19,7 +19,8 @@ from pixel_quorum.attribution.methods.gradcam import GradCam
 from pixel_quorum.attribution.methods.heatmaps import HeatmapProgram, HeatmapRow
 from pixel_quorum.attribution.metrics.sanity import shuffle_model_weights
 from pixel_quorum.errors import UsageError
-from pixel_quorum.models.cpu_passes.conv_fusion import merge_layers
+from pixel_quorum.inference.acceleration import pack_weights
+from pixel_quorum.models.conv_fusion import merge_layers
 from pixel_quorum.models.loading import prepare_model
 from pixel_quorum.models.preprocessing import build_resize_config
 from pixel_quorum.studies.base.registry import build_checks
@@ -94,7 +95,7 @@ def load(kind, has_relus=False):
     options = {"name": kind, "weights_hash": "", "device": "cpu", "precision": "fp32"}
     preprocessing = build_resize_config((3, SIDE, SIDE), 0.5, 0.5)
     model = prepare_model(copy.deepcopy(network), preprocessing=preprocessing, **options)
-    return network, model.with_packed_weights()
+    return network, pack_weights(model)
 
 
 def compute_heatmap(method, model):

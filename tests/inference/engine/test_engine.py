@@ -7,6 +7,7 @@ import pytest
 import torch
 from torch.utils.flop_counter import FlopCounterMode
 
+from pixel_quorum.inference.acceleration import Acceleration
 from pixel_quorum.inference.engine import Engine, ObjectRows, PerRowProgram, Request
 from pixel_quorum.inference.engine.budget import TokenBudget
 from pixel_quorum.inference.game.program import (
@@ -322,6 +323,6 @@ def test_only_the_coalitions_of_a_model_that_shares_passes_start_with_the_larges
 
     coalitions = CoalitionProgram(Zero())
     usual = get_tokens(coalitions)
-    monkeypatch.setattr(Model, "shares_passes", True)
+    monkeypatch.setattr(Acceleration, "shares_passes", True)
     assert get_tokens(coalitions) == 4 * usual
     assert get_tokens(Squares()) == usual and get_tokens(coalitions, 50) == 50

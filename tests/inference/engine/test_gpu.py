@@ -7,6 +7,7 @@ from pixel_quorum.attribution.methods.undesirable import Undesirable, optimise_m
 from pixel_quorum.attribution.methods.undesirable_loss import MaskLoss
 from pixel_quorum.audits.fast_copies import FastCopy
 from pixel_quorum.core.system.torch_state import set_float32_precision
+from pixel_quorum.inference.acceleration import pack_weights, use_mixed_precision
 from pixel_quorum.inference.engine import Engine, ObjectRows
 from pixel_quorum.inference.game.compilation_trial import compile_step
 from pixel_quorum.inference.game.pass_sample import PassSample
@@ -206,7 +207,7 @@ def test_fp16_copy_is_close_to_its_model(name, masking):
 def test_the_compiled_step_passes_its_trial_and_agrees_with_the_cpu(is_mixed):
     def sample_passes(device, is_mixed):
         model = TimmModel(name="resnet18").load(device, "fp32")
-        model = model.with_mixed_precision(is_mixed).with_packed_weights()
+        model = pack_weights(use_mixed_precision(model, is_mixed))
         views = [View(image_CHW, model.preprocessing) for image_CHW in draw_images()[:4]]
         maskings = dict.fromkeys([Zero(), Blur(), LinearImputation()], 1)
         return PassSample(model, views, PatchGrid(grid=7).cut(224, 224), maskings)

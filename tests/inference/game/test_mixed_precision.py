@@ -12,6 +12,8 @@ from pixel_quorum.attribution.methods.pairs.details import PairDetails
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
+from pixel_quorum.inference.acceleration import get_acceleration, pack_weights, use_mixed_precision
+from pixel_quorum.inference.acceleration.passes import MIXED_DTYPES
 from pixel_quorum.inference.game.pass_sample import PassSample
 from pixel_quorum.inference.game.precision_trial import (
     PrecisionTrial,
@@ -116,8 +118,8 @@ def test_shared_passes_are_as_close_to_fp32_as_plain_autocast():
     settings = {"weights": "random", "preprocessing": {"input_size": (3, 112, 112)}}
     with torch.inference_mode(False):
         plain = TimmModel(name="resnet18", **settings).load()
-        model = plain.with_packed_weights().with_mixed_precision()
-    assert model.shares_passes
+        model = use_mixed_precision(pack_weights(plain))
+    assert get_acceleration(model).shares_passes
     x_BCHW = torch.randn(1, 3, 112, 112).repeat(6, 1, 1, 1)
     for row, image_CHW in enumerate(x_BCHW):
         image_CHW[:, :16, 16 * row : 16 * row + 16] = 0
@@ -137,7 +139,7 @@ def test_a_gpu_computes_masked_images_in_fp16_with_the_channels_last():
         network = build_cnn().to("cuda")
         config = {"input_size": (3, SIDE, SIDE)}
         model = Model(module=network, preprocessing=config, device=torch.device("cuda"))
-        model = model.with_mixed_precision()
+        model = use_mixed_precision(model)
         model.body[0].register_forward_pre_hook(lambda _, inputs: seen.append(inputs[0]))
         assert model.encode_masked(INPUTS.to("cuda")).dtype == torch.float16
         assert model.encode(INPUTS.to("cuda")).dtype == torch.float32
@@ -176,7 +178,7 @@ def test_the_stated_change_is_that_of_a_plain_loop():
 def test_a_model_that_needs_fp32_is_refused_before_any_row(
     offset, dtype, message, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(Model, "mixed_dtype", dtype)
+    monkeypatch.setitem(MIXED_DTYPES, "cpu", dtype)
     network = build_offset_network(offset)
     with pytest.raises(UsageError, match=message):
         explain_in("mixed", network)
@@ -193,7 +195,7 @@ def build_sample(network: nn.Module) -> PassSample:
 
 
 def test_an_error_that_only_fp16_raises_is_quoted_with_the_setting(monkeypatch):
-    monkeypatch.setattr(Model, "mixed_dtype", torch.float16)
+    monkeypatch.setitem(MIXED_DTYPES, "cpu", torch.float16)
     network = build_offset_network(0)
     network[-2].register_forward_hook(lambda _, inputs, x: x.masked_fill(x > 1e3, -1e9))
     message = "fails in fp16, but not in fp32: .*without overflow. Use engine.precision=fp32"
@@ -214,7 +216,7 @@ def test_a_lack_of_memory_in_the_trial_is_not_blamed_on_the_format():
 
 
 def test_the_timing_of_a_model_that_overflows_ends_with_its_refusal(monkeypatch):
-    monkeypatch.setattr(Model, "mixed_dtype", torch.float16)
+    monkeypatch.setitem(MIXED_DTYPES, "cpu", torch.float16)
     trial = time_mixed_precision(build_sample(build_offset_network(1e5)))
     assert "overflows in fp16" in trial.describe_problem()
 

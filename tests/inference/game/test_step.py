@@ -8,6 +8,12 @@ import timm
 import torch
 from torch import nn
 
+from pixel_quorum.inference.acceleration import (
+    get_acceleration,
+    pack_weights,
+    use_compiled_step,
+    use_mixed_precision,
+)
 from pixel_quorum.inference.engine import Engine
 from pixel_quorum.inference.game import Coalitions, compilation_trial
 from pixel_quorum.inference.game.compilation_trial import CompilationError, compile_step
@@ -153,8 +159,8 @@ def test_a_plugin_that_composes_its_own_images_keeps_doing_so():
     ("name", "masking"), [("resnet", Zero()), ("timm_vit", Zero()), ("timm_vit", TokenDrop())]
 )
 def test_mixed_precision_converts_no_weight_in_a_batch(name, masking):
-    mixed = build_model(name).with_mixed_precision()
-    prepared = mixed.with_packed_weights()
+    mixed = use_mixed_precision(build_model(name))
+    prepared = pack_weights(mixed)
     weight_dtypes = set()
 
     def record_dtype(layer, _):
@@ -177,7 +183,7 @@ def test_a_layer_outside_autocast_keeps_its_weights():
 
     layers = build_model("small").module
     model = replace(build_model("small"), module=nn.Sequential(Exact(*layers[:2]), layers[2]))
-    actual_C = evaluate(model.with_mixed_precision().with_packed_weights(), Zero(), [4])
+    actual_C = evaluate(pack_weights(use_mixed_precision(model)), Zero(), [4])
     torch.testing.assert_close(actual_C, compute_expected(model, Zero(), [4]), atol=1e-5, rtol=0)
 
 
@@ -195,7 +201,7 @@ def test_one_graph_serves_all_maskings_and_batch_sizes(name, backend, use_backen
     graphs = use_backend(backend)
     model = build_model(name)
     evaluate(model, Zero(), [1])  # As in a trial, a plain pass splits the network first.
-    compiled = model.with_compiled_step(CompiledStep())
+    compiled = use_compiled_step(model, CompiledStep())
     for masking, n_graphs in zip(MASKINGS, [1, 1, 2], strict=True):
         for sizes in ([23, 1], [5, 1, 17, 2, 9, 3]):
             actual_C = evaluate(compiled, masking, sizes)
@@ -224,12 +230,12 @@ def test_an_accepted_step_runs_its_graph_and_compiles_no_other(is_mixed, use_bac
 
     graphs = use_backend(count_calls)
     pretend_seconds(monkeypatch, compiled=1, plain=2)
-    plain = build_model("small").with_mixed_precision(is_mixed).with_packed_weights()
+    plain = pack_weights(use_mixed_precision(build_model("small"), is_mixed))
     model = compile_step(sample_passes(plain), 8)
     calls.clear()
     torch.testing.assert_close(evaluate(model, Blur(), [20]), evaluate(plain, Blur(), [20]))
     assert len(calls) == 1
-    other = build_model("resnet").with_compiled_step(model.compiled_step)
+    other = use_compiled_step(build_model("resnet"), get_acceleration(model).compiled_step)
     expected_C = compute_expected(other, Zero(), [20])
     torch.testing.assert_close(evaluate(other, Zero(), [20]), expected_C, atol=1e-4, rtol=0)
     assert (graphs.frame_count, len(calls)) == (1, 1)

@@ -27,6 +27,7 @@ from torch.nn.functional import scaled_dot_product_attention
 
 from ....core.system.devices import copy_array_to_device
 from ....errors import UsageError
+from ....inference.acceleration import get_acceleration, get_masked_parts
 from ....inference.engine import ForwardCounter, ObjectRows, Request
 from ....inference.game import Coalitions, GameContext, Outputs
 from ....inference.game.program import BatchReadout, CoalitionProgram, CoalitionRows
@@ -151,7 +152,7 @@ class FrozenTokenMasking(TokenDrop):
         for indices in indices_by_shape.values():
             images = [(parts[index].prepared, toggles[index]) for index in indices]
             sizes = [len(parts[index]) for index in indices]
-            with model.autocast():
+            with get_acceleration(model).autocast(model.device):
                 features_by_image = _run_frozen_pass(model, images, n_frozen).split(sizes)
             for index, features_CD in zip(indices, features_by_image, strict=True):
                 features[index] = features_CD
@@ -273,7 +274,7 @@ def _run_frozen_pass(
 
     In the first `n_frozen` blocks, the coalitions of an image share the tokens of their common set.
     """
-    vit: Any = model.masked_parts.body
+    vit: Any = get_masked_parts(model).body
     n_prefix = vit.num_prefix_tokens
     layout = _lay_out_tokens([toggles for _, toggles in images], n_prefix)
     upload = partial(copy_array_to_device, device=model.device)

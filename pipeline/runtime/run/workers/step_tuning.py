@@ -7,6 +7,7 @@ from dataclasses import replace
 import psutil
 import torch
 
+from ....inference.acceleration import get_acceleration, use_compiled_step
 from ....inference.engine import Engine
 from ....inference.engine.budget import count_spare_rows
 from ....inference.engine.image_limit import measure_usable_memory
@@ -48,10 +49,10 @@ class StepTuner:
             n_rows = (plan.tokens_per_batch or 0) // count_image_tokens(work.model)
             try:
                 model = compile_step(sample, max(MIN_ROWS_PER_IMAGE, n_rows // SAMPLED_IMAGES))
-                self._step = model.compiled_step
+                self._step = get_acceleration(model).compiled_step
             except CompilationError as error:
                 self.problem = str(error)
-        return work.model.with_compiled_step(self._step)
+        return use_compiled_step(work.model, self._step)
 
     def measure_pace(self, work: Work, n_forwards: float, start_s: float) -> Pace | None:
         """Time a work of which this GPU has so many passes, or return None if it cannot be timed.
@@ -64,7 +65,7 @@ class StepTuner:
         plan, device_s, launch_s = _time_batches(sample, work.model)
         if n_forwards * device_s >= MIN_PLAIN_S_FOR_COMPILATION:
             model = self.apply(work, replace(plan, compiles=True))
-            if model.compiled_step is not None:
+            if get_acceleration(model).compiled_step is not None:
                 plan, device_s, launch_s = _time_batches(sample, model)
         del sample
         on_cuda = work.model.device.type == "cuda"
@@ -96,7 +97,7 @@ def _time_batches(sample: PassSample, model: Model) -> tuple[StepPlan, float, fl
         n_rows = n_wanted + count_spare_rows(n_wanted)
     plan = StepPlan(
         tokens_per_batch=n_rows * count_image_tokens(model),
-        compiles=model.compiled_step is not None,
+        compiles=get_acceleration(model).compiled_step is not None,
     )
     return plan, passes.seconds_per_forward, passes.launch_s_per_forward
 

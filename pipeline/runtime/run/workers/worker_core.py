@@ -11,6 +11,7 @@ from ....core.components.options import Settings, read_options
 from ....core.storage import RunDir, Writer
 from ....core.system.devices import read_busy_fraction, release_cached_memory
 from ....core.system.torch_state import set_float32_precision
+from ....inference.acceleration import pack_weights
 from ....inference.engine import Engine
 from ....inference.engine.image_limit import count_fitting_images, measure_usable_memory
 from ....inference.game.precision_trial import PrecisionTrial
@@ -63,7 +64,7 @@ class WorkerCore:
         on_fatal_error: Callable[[BaseException], None] | None,
     ):
         options = read_options(RunOptions, settings)
-        self.model = model.with_packed_weights()
+        self.model = pack_weights(model)
         self.engine = Engine(self.model, tokens_per_batch=options.engine.tokens_per_batch)
         self.is_running = False
         self.calls = TrialCalls()

@@ -17,6 +17,7 @@ from ....core.system.torch_state import preserve_torch_settings, set_float32_pre
 from ....data import Sample, SampleRef, build_dataset
 from ....data.shards import Shards
 from ....errors import UsageError
+from ....inference.acceleration import use_mixed_precision
 from ....inference.players.model_input import read_model_input
 from ....models import Model
 from ....models.colours import COLOURS_KEY
@@ -87,7 +88,7 @@ def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
         reference.check(model)
         model.sources.update(reference.sources)
     model.sources.update(choose_release(model.sources, given))
-    return model.with_mixed_precision() if is_mixed else model
+    return use_mixed_precision(model) if is_mixed else model
 
 
 def build_methods(settings: Mapping[str, Any]) -> dict[str, Any]:

@@ -6,11 +6,11 @@ import pytest
 import torch
 from torch.nn.functional import linear
 
+from pixel_quorum.inference.acceleration import pack_weights, packed_linears, use_mixed_precision
+from pixel_quorum.inference.acceleration.packed_linears import is_packing_faster
 from pixel_quorum.inference.engine.flops import TotalFlopCounter
 from pixel_quorum.inference.masking.protocol import ImageCoalitions
 from pixel_quorum.inference.masking.token_drop import EmbeddedImage, TokenDrop
-from pixel_quorum.models.cpu_passes import packed_linears
-from pixel_quorum.models.cpu_passes.packed_linears import is_packing_faster
 from pixel_quorum.models.timm import TimmModel
 from tests.support.games import sharpen_attention
 
@@ -47,7 +47,7 @@ def run_and_count(function, *inputs):
 def test_outputs_and_counted_operations_stay_the_same(name, kwargs):
     model = load(name, **kwargs)
     expected_BD, expected_flops, _ = run_and_count(model.body, X_BCHW)
-    packed = model.with_packed_weights()
+    packed = pack_weights(model)
     features_BD, flops, packed_flops = run_and_count(packed.encode_masked, X_BCHW)
     torch.testing.assert_close(features_BD, expected_BD, rtol=1e-4, atol=1e-5)
     assert flops == expected_flops and packed_flops
@@ -56,7 +56,7 @@ def test_outputs_and_counted_operations_stay_the_same(name, kwargs):
 def test_the_last_block_computes_only_the_class_token():
     model = load()
     expected_BD, whole_flops, _ = run_and_count(model.body, X_BCHW)
-    features_BD, flops, _ = run_and_count(model.with_packed_weights().encode_masked, X_BCHW)
+    features_BD, flops, _ = run_and_count(pack_weights(model).encode_masked, X_BCHW)
     torch.testing.assert_close(features_BD, expected_BD, rtol=1e-4, atol=1e-5)
     assert flops < 0.95 * whole_flops
 
@@ -69,9 +69,7 @@ def test_dropped_tokens_use_the_packed_layers(n_visible):
     image = EmbeddedImage(tokens_LD, torch.arange(16).numpy(), torch.ones(16).numpy())
     parts = [ImageCoalitions(image, torch.arange(16) < torch.tensor(n_visible)[:, None])]
     expected_BD, _, _ = run_and_count(TokenDrop().encode, model, parts)
-    features_BD, _, packed_flops = run_and_count(
-        TokenDrop().encode, model.with_packed_weights(), parts
-    )
+    features_BD, _, packed_flops = run_and_count(TokenDrop().encode, pack_weights(model), parts)
     torch.testing.assert_close(features_BD, expected_BD, rtol=1e-4, atol=1e-5)
     assert packed_flops
 
@@ -80,20 +78,20 @@ def test_dropped_tokens_use_the_packed_layers(n_visible):
 def test_mixed_precision_is_as_close_to_fp32_as_plain_autocast():
     model = load()
     exact_BD, _, _ = run_and_count(model.body, X_BCHW)
-    plain_BD, _, _ = run_and_count(model.with_mixed_precision().encode_masked, X_BCHW)
-    packed = model.with_packed_weights().with_mixed_precision()
+    plain_BD, _, _ = run_and_count(use_mixed_precision(model).encode_masked, X_BCHW)
+    packed = use_mixed_precision(pack_weights(model))
     features_BD, _, packed_flops = run_and_count(packed.encode_masked, X_BCHW)
     assert packed_flops and (features_BD - exact_BD).norm() < 2 * (plain_BD - exact_BD).norm()
 
 
 def test_an_arithmetic_that_gains_nothing_keeps_the_kernels_of_pytorch(monkeypatch):
     monkeypatch.setattr(packed_linears, "is_packing_faster", lambda dtype: dtype == torch.float32)
-    model = load().with_packed_weights().with_mixed_precision()
+    model = use_mixed_precision(pack_weights(load()))
     assert run_and_count(model.encode_masked, X_BCHW)[2] is None
 
 
 def test_gradients_whole_images_and_other_weights_use_the_network_itself():
-    packed = load().with_packed_weights()
+    packed = pack_weights(load())
     assert packed.encode_masked(X_BCHW.clone().requires_grad_()).requires_grad
     other = replace(packed, module=load().module)
     for function in (packed.logits, packed.module, other.encode_masked):

@@ -9,11 +9,11 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor, nn
 
-from ..core.system.devices import is_out_of_memory
-from .classifier_head import are_logits_close
-from .customisation import is_customised
-from .layers import copy_shallowly
-from .tokens import PlainTransformer
+from ...core.system.devices import is_out_of_memory
+from ...models.classifier_head import are_logits_close
+from ...models.customisation import is_customised
+from ...models.layers import copy_shallowly
+from ...models.tokens import PlainTransformer
 
 logger = logging.getLogger(__name__)
 

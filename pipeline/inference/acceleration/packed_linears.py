@@ -20,8 +20,8 @@ from torch import Tensor, nn
 from torch.nn.functional import linear
 
 from ...core.system.torch_state import use_one_thread
-from ..gradients.function_overrides import FunctionOverrides
-from .conv_fusion import HAS_FUSED_CONV, NO_ACTIVATION, get_cpu_dtype, reproduces_logits
+from ...models.conv_fusion import HAS_FUSED_CONV, NO_ACTIVATION, get_cpu_dtype, reproduces_logits
+from ...models.gradients.function_overrides import FunctionOverrides
 
 logger = logging.getLogger(__name__)
 

@@ -17,7 +17,7 @@ from torch.nn.functional import max_pool2d, relu
 from torch.nn.modules.utils import _pair
 from torch.utils.flop_counter import FlopCounterMode
 
-from .conv_fusion import FUSED_FLOP_FORMULAS, ONEDNN_ACTIVATION_NAMES, reproduces_logits
+from ...models.conv_fusion import FUSED_FLOP_FORMULAS, ONEDNN_ACTIVATION_NAMES, reproduces_logits
 from .packed_convs import PackedConv
 from .shared_maps import MAX_ROWS, SharedMaps, Window, find_shared_pixels
 

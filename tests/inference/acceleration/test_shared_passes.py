@@ -6,10 +6,10 @@ import torch
 from torch import nn
 from torch.utils.flop_counter import FlopCounterMode
 
+from pixel_quorum.inference.acceleration import packed_convs
+from pixel_quorum.inference.acceleration.shared_passes import SharingNetwork, share_passes
 from pixel_quorum.inference.players.patch_grid import PatchGrid
-from pixel_quorum.models.cpu_passes import packed_convs
-from pixel_quorum.models.cpu_passes.conv_fusion import FUSED_FLOP_FORMULAS
-from pixel_quorum.models.cpu_passes.shared_passes import SharingNetwork, share_passes
+from pixel_quorum.models.conv_fusion import FUSED_FLOP_FORMULAS
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 HEIGHT, WIDTH, GRID = 70, 91, 7

@@ -15,8 +15,14 @@ import torch
 from torch import Tensor, fx, nn
 from torch.nn.functional import relu
 
-from ..customisation import has_customised_layers
-from .conv_fusion import HAS_FUSED_CONV, NO_ACTIVATION, FusedConv, get_cpu_dtype, reproduces_logits
+from ...models.conv_fusion import (
+    HAS_FUSED_CONV,
+    NO_ACTIVATION,
+    FusedConv,
+    get_cpu_dtype,
+    reproduces_logits,
+)
+from ...models.customisation import has_customised_layers
 from .shared_maps import Window
 
 logger = logging.getLogger(__name__)

@@ -7,8 +7,8 @@ import torch
 from torch import nn
 from torch.utils.flop_counter import FlopCounterMode
 
-from pixel_quorum.models.cpu_passes import packed_convs
-from pixel_quorum.models.cpu_passes.conv_fusion import FUSED_FLOP_FORMULAS
+from pixel_quorum.inference.acceleration import get_acceleration, pack_weights, packed_convs
+from pixel_quorum.models.conv_fusion import FUSED_FLOP_FORMULAS
 from pixel_quorum.models.timm import TimmModel
 from tests.support.games import sharpen_attention
 
@@ -35,8 +35,11 @@ def encode_and_count(model):
 @pytest.mark.parametrize("name", ["test_resnet", "test_efficientnet"])
 def test_outputs_and_counted_operations_stay_the_same(name):
     model = load(name)
-    packed = model.with_packed_weights()
-    assert packed._packed_body is not None and model._packed_body is None
+    packed = pack_weights(model)
+    assert (
+        get_acceleration(packed).packed_body is not None
+        and get_acceleration(model).packed_body is None
+    )
     (expected_BD, expected_flops), (features_BD, flops) = map(encode_and_count, (model, packed))
     torch.testing.assert_close(features_BD, expected_BD, rtol=1e-4, atol=1e-5 * expected_BD.max())
     assert flops == expected_flops
@@ -48,9 +51,9 @@ def test_residual_connections_are_merged():
 
 
 def test_gradients_and_other_weights_use_the_network_itself():
-    packed = load("test_resnet").with_packed_weights()
+    packed = pack_weights(load("test_resnet"))
     assert packed.encode(X_BCHW.clone().requires_grad_()).requires_grad
-    assert replace(packed, module=load("test_resnet").module)._packed_body is None
+    assert get_acceleration(replace(packed, module=load("test_resnet").module)).packed_body is None
 
 
 def test_a_network_that_a_trace_would_change_is_left_alone():

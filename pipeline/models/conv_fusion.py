@@ -25,8 +25,8 @@ from torch.nn.functional import conv2d, pad
 from torch.nn.utils.fusion import fuse_conv_bn_eval
 from torch.utils.flop_counter import conv_flop_count
 
-from ..customisation import has_customised_layers, is_stock_layer
-from ..layers import watch_outputs
+from .customisation import has_customised_layers, is_stock_layer
+from .layers import watch_outputs
 
 logger = logging.getLogger(__name__)
 

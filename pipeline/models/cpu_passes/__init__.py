@@ -1,1 +1,0 @@
-"""Make passes without gradients faster on a CPU, with fused, packed and shared layers."""
