@@ -1,21 +1,26 @@
 """Give stored settings their credentials back before anything is computed from them."""
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from ...errors import UsageError
 from .command_caches import cache_for_command
-from .credentials import REDACTED, VARIABLE_PREFIX, read_pipe_hash, redact_secrets
+from .credentials import (
+    REDACTED,
+    VARIABLE_PREFIX,
+    list_secret_values,
+    read_pipe_hash,
+    redact_secrets,
+)
 from .variable_references import read_variable
 
 
 def remember_given_settings(settings: Mapping[str, Any]) -> None:
     """Let the present command restore its own credentials when it reads its settings back."""
-    for name, value in settings.items():
-        if isinstance(value, Mapping):
-            remember_given_settings(value)
-        elif REDACTED in (stored := repr(redact_secrets({name: value})[name])):
+    secrets = list_secret_values()
+    for name, value in _iter_leaves(settings):
+        if REDACTED in (stored := repr(redact_secrets({name: value}, secrets)[name])):
             _get_given_values()[name, stored][repr(value)] = value
 
 
@@ -41,6 +46,15 @@ def restore_settings(value: Any, setting: str = "") -> Any:
     if isinstance(value, list | tuple):
         return [restore_settings(item, setting) for item in value]
     return _read_named_variable(value, setting.replace(".arguments.", "."))
+
+
+def _iter_leaves(settings: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    """Yield the name and the value of every nested setting that is not a mapping itself."""
+    for name, value in settings.items():
+        if isinstance(value, Mapping):
+            yield from _iter_leaves(value)
+        else:
+            yield name, value
 
 
 def _read_named_variable(stored: str, setting: str) -> str:
