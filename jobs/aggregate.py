@@ -24,29 +24,28 @@ and two versions of a method or of an image are refused.
 
 import os
 from collections.abc import Collection
-from typing import Any
+from dataclasses import asdict, replace
 
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.runtime.config import entry_point, history
 from pixel_quorum.runtime.config.job_schemas import AggregateConfig, TableConfig
 
 
 @entry_point("aggregate", AggregateConfig)
-def main(settings: dict[str, Any]) -> None:
+def main(config: AggregateConfig) -> None:
     """Aggregate a run, and print its tables and the path of its report."""
-    if "*" in settings["out"] and not os.path.exists(settings["out"]):
+    if "*" in config.out and not os.path.exists(config.out):
         raise UsageError(
             "out: Give one directory. To make one table of several, write out=<new directory> "
             "'join=[<pattern>]'."
         )
-    if read_options(AggregateConfig, settings).table == TableConfig():
-        _write_report(settings, history.list_typed_names())
+    if config.table == TableConfig():
+        _write_report(config, history.list_typed_names())
     else:
-        _write_custom_table(settings)
+        _write_custom_table(config)
 
 
-def _write_custom_table(settings: dict[str, Any]) -> None:
+def _write_custom_table(config: AggregateConfig) -> None:
     """Write and print the table of the setting `table`. Its statistics concern no other table."""
     from pixel_quorum.analysis.report.document import Output, TableBlock
     from pixel_quorum.core.storage import Storage, open_rows
@@ -55,14 +54,16 @@ def _write_custom_table(settings: dict[str, Any]) -> None:
     from pixel_quorum.curves.custom_tables.request import STATISTICS, TableRequest
     from pixel_quorum.curves.rows import CURVES
 
-    request, config = TableRequest.from_settings(settings), read_options(AggregateConfig, settings)
+    statistics = {name: getattr(config, name) for name in STATISTICS}
+    request = TableRequest.from_config(config.table, statistics)
     if config.against or config.by or config.margin:
         raise UsageError(
             "table.name: against, by and margin do not apply to such a table. Give them in a "
             "command of their own, or compare subsets with 'table.select.subset=[correct,wrong]'."
         )
     if config.join or config.display_names:  # These concern all tables.
-        _write_report(settings | {name: getattr(AggregateConfig, name) for name in STATISTICS}, ())
+        defaults = {name: getattr(AggregateConfig, name) for name in STATISTICS}
+        _write_report(replace(config, **defaults), ())
     table = write_custom_table(config.out, request, config.plugins)
     print(TableBlock(table, Output.TERMINAL, heading=request.name, may_continue=True).to_text())
     for gap in list_gaps(open_rows(config.out, CURVES, config.rows)):
@@ -70,7 +71,7 @@ def _write_custom_table(settings: dict[str, Any]) -> None:
     print(f"table: {Storage(config.out).location('tables', FOLDER, f'{request.name}.tex')}")
 
 
-def _write_report(settings: dict[str, Any], typed_names: Collection[str]) -> None:
+def _write_report(config: AggregateConfig, typed_names: Collection[str]) -> None:
     """Join any other directories, and write all files. `typed_names` are those of the command."""
     from pixel_quorum.runtime.aggregation import (
         GrowingText,
@@ -79,17 +80,17 @@ def _write_report(settings: dict[str, Any], typed_names: Collection[str]) -> Non
     )
     from pixel_quorum.runtime.report_choice import recall_choice
 
-    if choice := recall_choice(settings, typed_names):
-        settings = settings | choice
+    if choice := recall_choice(config, typed_names):
+        config = replace(config, **choice)
         kept = " ".join(f"{name}={value}" for name, value in choice.items())
         print(f"Only names change, so the report keeps its {kept}.\n", flush=True)
-    is_unfinished = bool(settings.get("join")) and not _join_sources(settings)
+    is_unfinished = bool(config.join) and not _join_sources(config)
     if is_unfinished:
-        settings = settings | {"tracking": {**settings["tracking"], "mode": "disabled"}}
+        config = replace(config, tracking=replace(config.tracking, mode="disabled"))
     output = GrowingText()
-    text, report_path, _ = aggregate_and_report(settings, on_table=output.print)
+    text, report_path, _ = aggregate_and_report(config, on_table=output.print)
     output.print(text)
-    print_tracking_location(settings)
+    print_tracking_location(config.out, config.tracking.mode)
     print(f"report: {report_path}")
     if is_unfinished:
         raise RunError(
@@ -98,7 +99,7 @@ def _write_report(settings: dict[str, Any], typed_names: Collection[str]) -> Non
         )
 
 
-def _join_sources(settings: dict[str, Any]) -> bool:
+def _join_sources(config: AggregateConfig) -> bool:
     """Copy the rows of `join` into `out`, and return whether all sources have finished."""
     from pixel_quorum.core.storage.gaps import list_gaps
     from pixel_quorum.core.storage.scope import open_rows
@@ -107,8 +108,7 @@ def _join_sources(settings: dict[str, Any]) -> bool:
     from pixel_quorum.inference.engine.memory import release_freed_memory
     from pixel_quorum.runtime.tracking import check_tracker_available
 
-    config = read_options(AggregateConfig, settings)
-    check_tracker_available(settings)
+    check_tracker_available(asdict(config))
     result = join_runs(config.out, config.join, config.plugins, wait_s=config.lock.wait_s)
     # The table is printed long before the report's notes.
     gaps = list_gaps(open_rows(config.out, CURVES, config.rows))

@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING, Any
 from omegaconf import MISSING
 
 from pixel_quorum.core.components.limits import above, at_least, setting
-from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import LABEL_CHECK_MODE
@@ -227,11 +226,12 @@ def draw_comparisons(config: FiguresConfig) -> Iterator[tuple[str, Figure]]:
     from pixel_quorum.studies.base import AggregationOptions
 
     run = Storage(config.out)
-    choice = load_choice(run) | {"plugins": config.plugins, "cells": load_cell_records(run)}
+    choice, cells = load_choice(run), load_cell_records(run)
     rows = open_reported_rows(config.out, CURVES)
     if not rows.has_rows():
         return
-    aggregate = aggregate_curves(rows, read_options(AggregationOptions, choice))
+    options = AggregationOptions(**choice, plugins=config.plugins, cells=cells)
+    aggregate = aggregate_curves(rows, options)
     grids = trade_offs.build_parameter_grids(aggregate, config.only)
     grids |= trade_offs.build_cost_grids(build_metric_tables(aggregate), config.only)
     for stem, grid in grids.items():

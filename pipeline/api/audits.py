@@ -119,14 +119,14 @@ def load_audit_result(out: str, plugins: Sequence[str] | None = None) -> AuditRe
     run = RunDir(out, AUDIT)
     *_, settings = read_last_accepted_settings(run)
     allowed = settings["plugins"] if plugins is None else plugins
-    values = {"plugins": allowed, "confidence": settings["findings"]["confidence"]}
+    options = AggregationOptions(plugins=allowed, confidence=settings["findings"]["confidence"])
     scopes: dict[str, RowScope | None] = {}
     if settings["evidence"].get("enabled", True):
         scopes["audit"] = load_last_scope(run, AUDIT)
     if settings["findings"]["enabled"]:
         scopes["findings"] = None
-    summaries = summarize_run({"out": out, **values}, scopes)
-    verdict = load_verdict(summaries, AggregationOptions(**values))
+    summaries = summarize_run(out, options, scopes)
+    verdict = load_verdict(summaries, options)
     if verdict is None:
         raise RunError(f"out={out}: No image could be classified. The report lists the errors.")
     parts = {field.name: getattr(verdict, field.name) for field in fields(verdict)}

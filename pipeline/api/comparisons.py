@@ -264,13 +264,13 @@ def load_comparison(
         UsageError: If the directory has no such rows, or if two directories conflict.
         RunError: If the directories of a list have no rows yet, or cannot be copied.
     """
-    options = AggregationOptions(against=against, by=by, plugins=as_list(plugins))
+    options = AggregationOptions(rows=rows, against=against, by=by, plugins=as_list(plugins))
     if isinstance(out, str | os.PathLike):
-        return _summarize_directory(os.fspath(out), rows, options)
+        return _summarize_directory(os.fspath(out), options)
     folder = tempfile.mkdtemp(prefix="pixel-quorum-join-")
     try:
         join_runs(folder, [os.fspath(path) for path in out], as_list(plugins), is_temporary=True)
-        comparison = _summarize_directory(folder, rows, options)
+        comparison = _summarize_directory(folder, options)
     except BaseException:
         shutil.rmtree(folder, ignore_errors=True)
         raise
@@ -278,11 +278,11 @@ def load_comparison(
     return comparison
 
 
-def _summarize_directory(out: str, rows: str, options: AggregationOptions) -> MethodComparison:
-    run = open_rows(out, CURVES, rows)
+def _summarize_directory(out: str, options: AggregationOptions) -> MethodComparison:
+    run = open_rows(out, CURVES, options.rows)
     if not run.has_rows():
         raise UsageError(
-            f"out={run.out}: This directory has no curves among rows={rows!r}. Call "
+            f"out={run.out}: This directory has no curves among rows={options.rows!r}. Call "
             "compare_methods first."
         )
     check_one_split(run)

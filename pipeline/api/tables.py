@@ -13,6 +13,7 @@ from ..core.storage.gaps import list_gaps
 from ..curves.custom_tables.files import FOLDER, write_custom_table
 from ..curves.custom_tables.request import TableRequest
 from ..curves.rows import CURVES
+from ..runtime.config.job_schemas import TableConfig
 from .borrowing import use_pytorch_defaults
 from .caller_warnings import warn_caller
 from .commands import as_list
@@ -82,9 +83,14 @@ def write_table(
         >>> select = {"metric": ["imputed", "passes"]}
         >>> print(write_table("runs/models", "models", columns=["model", "metric"], select=select))
     """
-    layout = {"name": name, "rows": as_list(rows), "columns": as_list(columns)}
-    layout |= {"select": select or {}, "names": names or {}}
-    request = TableRequest.from_settings({"table": layout, "cluster": cluster})
+    layout = TableConfig(
+        name=name,
+        rows=as_list(rows),
+        columns=as_list(columns),
+        select=dict(select or {}),
+        names=dict(names or {}),
+    )
+    request = TableRequest.from_config(layout, {"cluster": cluster})
     directory = Storage(os.fspath(out))
     table = write_custom_table(directory.out, request, as_list(plugins))
     for gap in list_gaps(open_rows(directory.out, CURVES)):

@@ -1,6 +1,7 @@
 """Print the plan of an audit, and write and print its reports."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from ..core.storage import RowScope, Storage
@@ -73,9 +74,9 @@ def _aggregate(
     settings: Mapping[str, Any], scopes: Mapping[str, RowScope | None], *, is_tracked: bool
 ) -> tuple[str, Sequence[StudySummary]]:
     """Write the result files and the report, and return the report's path and the summaries."""
-    from ..runtime.aggregation import aggregate_and_report, build_report_settings
+    from ..runtime.aggregation import aggregate_and_report, build_report_config
 
-    report_settings = build_report_settings(settings, is_tracked=is_tracked)
-    report_settings["confidence"] = settings["findings"]["confidence"]
-    _, report_path, summaries = aggregate_and_report(report_settings, scopes)
+    config = build_report_config(settings, is_tracked=is_tracked)
+    config = replace(config, confidence=settings["findings"]["confidence"])
+    _, report_path, summaries = aggregate_and_report(config, scopes)
     return report_path, summaries

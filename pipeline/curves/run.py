@@ -170,8 +170,8 @@ def write_report(
     from ..runtime.report_record import ReportRecord
 
     request = [settings, prefix, is_preview, cells, notes]
-    settings = aggregation.build_report_settings(settings, is_tracked=not is_preview)
-    record = ReportRecord(settings, CURVES, scope, request)
+    config = aggregation.build_report_config(settings, is_tracked=not is_preview)
+    record = ReportRecord(config, CURVES, scope, request)
 
     def format_answer(summaries: Sequence[StudySummary]) -> str:
         (summary,) = summaries
@@ -187,7 +187,7 @@ def write_report(
         output.print(stored_answer)
     else:
         _, _, summaries = aggregation.aggregate_and_report(
-            settings,
+            config,
             {"curves": scope},
             cells,
             [*notes, *[UNFINISHED_NOTE] * bool(prefix)],
@@ -197,8 +197,8 @@ def write_report(
         record.save(format_answer(summaries), summaries)
     if not is_preview:
         repeat_warnings()
-    aggregation.print_tracking_location(settings)
-    print(f"report: {RunDir(settings['out'], CURVES).location('report', 'index.html')}", flush=True)
+    aggregation.print_tracking_location(config.out, config.tracking.mode)
+    print(f"report: {RunDir(config.out, CURVES).location('report', 'index.html')}", flush=True)
 
 
 def prepare_run(settings: Settings) -> Settings:

@@ -13,7 +13,6 @@ from ..analysis.report.method_styles import MethodStyles
 from ..analysis.report.tables import Table
 from ..analysis.statistics.groups import summarize_failures
 from ..analysis.statistics.summary_files import replace_table, save_summary
-from ..core.components.options import read_options
 from ..core.storage import RowScope, RunDir, RunView, Storage
 from ..core.storage.gaps import list_gaps
 from ..core.system.terminal import announce_if_slow
@@ -21,18 +20,16 @@ from ..data.listings import IMAGE_OPTIONS, share_listings
 from ..studies.base import AggregationOptions, StudySummary, registry
 from . import tracking
 from .config.job_schemas import AggregateConfig
+from .config.schema import TrackingConfig
 from .report_choice import format_arguments, record_choice
 from .run.reuse.stamps import ShardStamps
 from .sweep import CellRecord, comparison, load_cell_records
 from .sweep.comparison import CellScores
 
-SHARED_SETTINGS = ("out", "tracking", "plugins", "display_names")
-"""The settings that a command which computes rows passes on to their aggregation."""
-
 
 @share_listings()
 def aggregate_and_report(
-    settings: dict[str, Any],
+    config: AggregateConfig,
     scopes: Mapping[str, RowScope | None] | None = None,
     cells: Sequence[CellRecord] = (),
     notes: Sequence[str] = (),
@@ -44,7 +41,7 @@ def aggregate_and_report(
     Tracking comes last, so that all files exist even if the tracker fails.
 
     Args:
-        settings: The validated settings, with the fields of `AggregateConfig`.
+        config: The settings of `aggregate`.
         scopes: The rows to cover, as `summarize_run` takes them. By default, the setting `rows`
             chooses among the rows of all studies.
         cells: The sweep that `scopes` belong to. Without `scopes`, all recorded cells are used.
@@ -59,17 +56,20 @@ def aggregate_and_report(
     Raises:
         UsageError: If the run has no matching rows, or if the tracker cannot be used.
     """
-    config = read_options(AggregateConfig, settings)
-    tracking.check_tracker_available(settings)
+    logged_settings = asdict(config)
+    tracking.check_tracker_available(logged_settings)
     run = Storage(config.out)
+    options = select_aggregation_options(config)
     sweep_cells = load_cell_records(run) if scopes is None else cells
-    summaries = registry.summarize_run(settings | {"cells": sweep_cells}, scopes, on_table)
+    summaries = registry.summarize_run(
+        config.out, replace(options, cells=sweep_cells), scopes, on_table
+    )
     on_summaries(summaries)
     sweep_cells = next((summary.cells for summary in summaries if summary.cells), sweep_cells)
     for summary in summaries:
         save_study_files(run, summary, sweep_cells)
     notes = [*notes, *_list_notes(summaries)]
-    conclusion = registry.conclude_studies(summaries, read_options(AggregationOptions, settings))
+    conclusion = registry.conclude_studies(summaries, options)
     notes += conclusion.notes
     if conclusion.summary is not None:
         save_study_files(run, conclusion.summary, [])
@@ -77,7 +77,7 @@ def aggregate_and_report(
     paragraphs = [summary.document.to_text() for summary in summaries]
 
     tables = {name: x for summary in summaries for name, x in summary.document.tables.items()}
-    if scored_cells := _score_cells(settings, summaries, sweep_cells):
+    if scored_cells := _score_cells(config.out, options, summaries, sweep_cells):
         subject = " ".join(filter(None, (summary.subject for summary in summaries)))
         legend = " ".join(filter(None, (summary.cell_legend for summary in summaries)))
         table = replace(comparison.build_sweep_table(scored_cells, legend), subject=subject)
@@ -103,25 +103,28 @@ def aggregate_and_report(
             sections,
             confidence=config.confidence,
             notes=notes,
-            arguments=format_arguments(settings, MethodStyles.load(run, ()).chosen_names),
+            arguments=format_arguments(config, MethodStyles.load(run, ()).chosen_names),
             tables=tables,
         )
 
     shows_last_command = scopes is not None and len(scopes) == 1 and all(scopes.values())
-    record_choice(run, settings | {"rows": "last"} if shows_last_command else settings)
+    record_choice(run, replace(config, rows="last") if shows_last_command else config)
 
     with announce_if_slow("Logging the results ...", sys.stderr):
-        tracking.log_aggregation(settings, summaries)
+        tracking.log_aggregation(logged_settings, summaries)
         for cell in scored_cells:
             numbers = {title: score.value for title, score in cell.scores.items()}
             fingerprints = {score.fingerprint for score in cell.scores.values()}
-            tracking.log_sweep_cell(settings, cell.options, numbers, summaries, fingerprints)
+            tracking.log_sweep_cell(logged_settings, cell.options, numbers, summaries, fingerprints)
     text = "\n\n".join(paragraphs)
     return "\n".join([text, *(note for note in notes if note not in text)]), report_path, summaries
 
 
 def _score_cells(
-    settings: Mapping[str, Any], summaries: Sequence[StudySummary], cells: Sequence[CellRecord]
+    out: str,
+    options: AggregationOptions,
+    summaries: Sequence[StudySummary],
+    cells: Sequence[CellRecord],
 ) -> list[CellScores]:
     """Return the scores of each cell, over the images that this cell has selected.
 
@@ -138,8 +141,8 @@ def _score_cells(
         if choice:
             scopes = {x.run.kind.study: select_cell_scope(x.run, dict(choice)) for x in summaries}
             scopes = {study: scope for study, scope in scopes.items() if scope.entries}
-            own_settings = {**settings, "cells": own_cells}
-            own_summaries = registry.summarize_run(own_settings, scopes) if scopes else []
+            cell_options = replace(options, cells=own_cells)
+            own_summaries = registry.summarize_run(out, cell_options, scopes) if scopes else []
         scores = [score for summary in own_summaries for score in summary.cell_scores]
         scored_cells += comparison.match_scores_to_cells(own_cells, scores)
     order = [cell.options for cell in cells]
@@ -159,20 +162,41 @@ class GrowingText:
             self._printed = f"{text}\n"
 
 
-def build_report_settings(
-    settings: Mapping[str, Any], *, is_tracked: bool = True
-) -> dict[str, Any]:
+def build_report_config(settings: Mapping[str, Any], *, is_tracked: bool = True) -> AggregateConfig:
     """Return the settings of `aggregate` with which another command reports its own rows."""
-    shared = {name: settings[name] for name in SHARED_SETTINGS if name in settings}
-    if not is_tracked:
-        shared["tracking"] = {**settings["tracking"], "mode": "disabled"}
-    return asdict(AggregateConfig()) | shared
+    tracker = TrackingConfig(**settings["tracking"])
+    return AggregateConfig(
+        out=settings["out"],
+        tracking=tracker if is_tracked else replace(tracker, mode="disabled"),
+        plugins=settings.get("plugins", []),
+        display_names=settings.get("display_names", {}),
+    )
 
 
-def print_tracking_location(settings: Mapping[str, Any]) -> None:
+def select_aggregation_options(config: AggregateConfig) -> AggregationOptions:
+    """Return the part of the settings from which the studies compute their statistics."""
+    return AggregationOptions(
+        rows=config.rows,
+        label_check=config.label_check,
+        subset=config.subset,
+        quantity=config.quantity,
+        against=config.against,
+        margin=config.margin,
+        cluster=config.cluster,
+        by=config.by,
+        grid=config.grid,
+        resamples=config.resamples,
+        confidence=config.confidence,
+        seed=config.seed,
+        plugins=config.plugins,
+        display_names=config.display_names,
+    )
+
+
+def print_tracking_location(out: str, mode: str) -> None:
     """Say where the offline W&B runs are and how to upload them, if there are any."""
-    storage = Storage(settings["out"])
-    if settings["tracking"]["mode"] == "offline" and storage.list_names("wandb"):
+    storage = Storage(out)
+    if mode == "offline" and storage.list_names("wandb"):
         command = f"pixel-quorum sync {quote(f'out={storage.out}')}"
         print(f"W&B: logged offline in {storage.location('wandb')}. To upload it, run: {command}")
 

@@ -33,32 +33,32 @@ PLAIN_TEXT = re.compile(r"(?!(null|true|false|inf|nan)$)[a-z][\w.:/-]*", re.ASCI
 """A value that Hydra's grammar reads as text without quotes."""
 
 
-def record_choice(run: Storage, settings: Mapping[str, Any]) -> None:
+def record_choice(run: Storage, config: AggregateConfig) -> None:
     """Store the settings of a report that differ from their defaults and can change a number."""
-    changed = _select_changed_settings(settings)
+    changed = _select_changed_settings(config)
     changed.pop("join", None)  # The rows have been copied.
     record = {"settings": changed, "last_command": _hash_last_scope(run)}
     run.write(run.path(CHOICE_FILE), json.dumps(record).encode())
 
 
-def recall_choice(settings: Mapping[str, Any], typed_names: Collection[str]) -> dict[str, Any]:
+def recall_choice(config: AggregateConfig, typed_names: Collection[str]) -> dict[str, Any]:
     """Return the settings of the present report, if a command only gives methods other names.
 
     `typed_names` are the settings on the command line, which count even with their default values.
     """
-    chooses = _select_changed_settings(settings) or set(typed_names) & set(_get_defaults())
-    if chooses or not settings["display_names"]:
+    chooses = _select_changed_settings(config) or set(typed_names) & set(_get_defaults())
+    if chooses or not config.display_names:
         return {}
-    return load_choice(Storage(settings["out"]))
+    return load_choice(Storage(config.out))
 
 
-def format_arguments(settings: Mapping[str, Any], display_names: Mapping[str, str]) -> list[str]:
+def format_arguments(config: AggregateConfig, display_names: Mapping[str, str]) -> list[str]:
     """Return the arguments with which `aggregate` writes the same report again, except `out`."""
-    changed = _select_changed_settings(settings)
+    changed = _select_changed_settings(config)
     changed.pop("join", None)  # The command log has the join.
     for name in ("gallery", "plugins"):
-        if settings.get(name, default := getattr(AggregateConfig(), name)) != default:
-            changed[name] = settings[name]
+        if (value := getattr(config, name)) != getattr(AggregateConfig(), name):
+            changed[name] = value
     changed |= {f"display_names.{method}": name for method, name in display_names.items()}
     return [f"{name}={_format_value(value)}" for name, value in changed.items()]
 
@@ -71,7 +71,9 @@ def open_reported_rows(out: str, kind: RowKind) -> RunView:
 def load_choice(run: Storage) -> dict[str, Any]:
     """Return the settings of the present report that differ from their defaults."""
     record = run.read_optional_json(CHOICE_FILE, dict)
-    return record["settings"] if record.get("last_command") == _hash_last_scope(run) else {}
+    if record.get("last_command") != _hash_last_scope(run):
+        return {}
+    return {name: value for name, value in record["settings"].items() if name in _get_defaults()}
 
 
 def _format_value(value: object) -> str:
@@ -88,9 +90,11 @@ def _get_defaults() -> dict[str, Any]:
     return {name: value for name, value in defaults.items() if name not in PRESENTATION_SETTINGS}
 
 
-def _select_changed_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
-    defaults = _get_defaults().items()
-    return {name: settings[name] for name, value in defaults if settings.get(name, value) != value}
+def _select_changed_settings(config: AggregateConfig) -> dict[str, Any]:
+    values = asdict(config)
+    return {
+        name: values[name] for name, default in _get_defaults().items() if values[name] != default
+    }
 
 
 def _hash_last_scope(run: Storage) -> str:

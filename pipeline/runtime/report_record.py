@@ -8,7 +8,8 @@ include the rows, the state of the images, and the report itself.
 import hashlib
 import json
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict
 from typing import Any
 
 from ..analysis.report.content import IMAGE_ERROR_PREFIX
@@ -19,6 +20,7 @@ from ..core.system.file_stamps import get_file_stamp, is_lasting
 from ..studies.base import StudySummary
 from . import tracking
 from .config import history
+from .config.job_schemas import AggregateConfig
 from .run.reuse.fingerprint_cache import CACHE_FILE, describe_installation
 from .run.reuse.lock import LOCK_DIRECTORY
 
@@ -42,17 +44,17 @@ REWRITTEN_SUFFIXES = (".json", ".txt", ".zip")
 class ReportRecord:
     """The record of the report for some rows. Create it before the rows are read.
 
-    `settings` are those of the aggregation, and `request` holds the command's own settings and
+    `config` has the settings of the aggregation, and `request` holds the command's own settings and
     anything else that shapes the report.
     """
 
     def __init__(
-        self, settings: Mapping[str, Any], kind: RowKind, scope: RowScope | None, request: object
+        self, config: AggregateConfig, kind: RowKind, scope: RowScope | None, request: object
     ):
-        self._settings = settings
-        self._run = RunDir(settings["out"], kind)
+        self._settings = asdict(config)
+        self._run = RunDir(config.out, kind)
         # A plugin may draw differently after an edit.
-        self._is_reusable = scope is not None and not settings.get("plugins")
+        self._is_reusable = scope is not None and not config.plugins
         rows = [
             (
                 [entry.settings.fingerprints, entry.settings.class_names],
@@ -62,7 +64,7 @@ class ReportRecord:
             for entry in (scope.entries if scope else ())
         ]
         # Another command may add rows while the report is written.
-        inputs = [settings, request, history.CURRENT_COMMAND, rows, self._run.list_parts()]
+        inputs = [self._settings, request, history.CURRENT_COMMAND, rows, self._run.list_parts()]
         self._inputs = json.dumps([*inputs, describe_installation()], sort_keys=True, default=repr)
 
     def read_answer(self) -> str | None:

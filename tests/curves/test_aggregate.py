@@ -11,8 +11,8 @@ from pixel_quorum.core.storage import RunDir
 from pixel_quorum.curves.analysis.curve_readout import compute_highest_confidence
 from pixel_quorum.curves.report.gallery_tiles import compute_pick_heatmap
 from pixel_quorum.errors import UsageError
-from pixel_quorum.studies.base import registry
 from tests.support.commands import run_job_inline
+from tests.support.summaries import summarize_with
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
@@ -91,7 +91,7 @@ def write_run_with_mistake(tmp_path, **columns) -> RunDir:
 @pytest.mark.parametrize(("subset", "n"), [("all", 4), ("correct", 2), ("wrong", 1)])
 def test_subset_selects_correct_or_wrong_predictions(tmp_path, subset, n):
     run = write_run_with_mistake(tmp_path)
-    (study,) = registry.summarize_run(SETTINGS | {"out": run.out, "subset": subset})
+    (study,) = summarize_with(SETTINGS | {"out": run.out, "subset": subset})
     (summary,) = study.rows
     assert summary["n"] == n and summary["subset"] == subset
     has_table = "highest_confidence" in study.document.tables
@@ -112,7 +112,7 @@ def test_subset_selects_correct_or_wrong_predictions(tmp_path, subset, n):
 def test_empty_subset_is_rejected(tmp_path):
     run = write_parts(tmp_path, ([make_curve_row("a", "f")], make_provenance("f")))
     with pytest.raises(UsageError, match="subset=wrong: No image has a label that differs"):
-        registry.summarize_run(SETTINGS | {"out": run.out, "subset": "wrong"})
+        summarize_with(SETTINGS | {"out": run.out, "subset": "wrong"})
 
 
 @pytest.mark.parametrize(
@@ -131,16 +131,16 @@ def test_mistakes_of_independent_outputs_need_fitting_labels(tmp_path, labels, p
     settings = SETTINGS | {"out": run.out, "subset": "wrong"}
     if error:
         with pytest.raises(UsageError, match=error):
-            registry.summarize_run(settings)
+            summarize_with(settings)
         settings["label_check"] = "warn"
-    assert registry.summarize_run(settings)
+    assert summarize_with(settings)
 
 
 def test_images_without_a_step_in_the_budget_are_reported(tmp_path):
     run = write_run_with_mistake(
         tmp_path, fraction=[0, 0.3, 0.6, 0.9, 1], probability=[0.1, 0.2, 0.3, 0.4, 0.2]
     )
-    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (study,) = summarize_with(SETTINGS | {"out": run.out})
     (summary,) = study.rows
     assert [summary[f"missed_{budget}"] for budget in (25, 50, 75, 100)] == [4, 0, 0, 0]
     assert [summary[f"highest_{budget}"] for budget in (25, 100)] == pytest.approx([0.1, 0.4])
@@ -149,7 +149,7 @@ def test_images_without_a_step_in_the_budget_are_reported(tmp_path):
 
 def test_deletion_summary_omits_the_highest_confidence_metric(tmp_path):
     rows = [make_curve_row("a", "f", objective=o) for o in ("insertion", "deletion")]
-    (study,) = registry.summarize_run(
+    (study,) = summarize_with(
         SETTINGS | {"out": write_parts(tmp_path, (rows, make_provenance("f"))).out}
     )
     assert ["highest_25" in summary for summary in study.rows] == [False, True]

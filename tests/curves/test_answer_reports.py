@@ -12,7 +12,6 @@ from PIL import Image
 from pixel_quorum.analysis.report import image_reader, page
 from pixel_quorum.core.components import build_component
 from pixel_quorum.curves.analysis.curve_readout import compute_least_removed
-from pixel_quorum.studies.base import registry
 from tests.curves.test_aggregate import build_curve_table
 from tests.support.files import encode, write_tar
 from tests.support.report_data import (
@@ -21,6 +20,7 @@ from tests.support.report_data import (
     read_inline_images,
     read_json_element,
 )
+from tests.support.summaries import summarize_with
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
@@ -88,7 +88,7 @@ def run(tmp_path):
 
 
 def test_report_shows_box_region_and_escaped_words(run):
-    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (study,) = summarize_with(SETTINGS | {"out": run.out})
     with open(page.write_report(run, [study.build_section(9)], confidence=0.95)) as file:
         html = file.read()
     ((image,), (entry,)) = read_inline_images(html), read_image_index(html)
@@ -113,13 +113,13 @@ def test_class_names_come_from_the_model_of_each_answer(run, monkeypatch):
         return SimpleNamespace(class_names=lambda: [f"{settings['name']}-{i}" for i in range(9)])
 
     monkeypatch.setattr(image_reader, "build_component", build_named_model)
-    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (study,) = summarize_with(SETTINGS | {"out": run.out})
     titles = {view["answer"]["title"] for view in list_views(study.build_section(9))}
     assert {"box: box-3 (3)", "region: mask-4 (4)"} < titles
 
 
 def test_report_of_answers_has_a_changes_table(run):
-    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (study,) = summarize_with(SETTINGS | {"out": run.out})
     deletion = [row for row in study.rows if row["objective"] == "deletion"]
     assert [row["least_removed"] for row in deletion] == pytest.approx([0.05] * 3)
     assert [row["changed_10"] for row in deletion] == [1] * 3
@@ -128,7 +128,7 @@ def test_report_of_answers_has_a_changes_table(run):
 
 
 def test_report_of_classes_has_no_changes_table(tmp_path):
-    (study,) = registry.summarize_run(
+    (study,) = summarize_with(
         SETTINGS
         | {"out": write_parts(tmp_path, ([make_curve_row("a", "f")], make_provenance("f"))).out}
     )

@@ -7,6 +7,7 @@ from pixel_quorum.curves.analysis.aggregate import aggregate_curves
 from pixel_quorum.curves.report import best_method
 from pixel_quorum.curves.report.table_columns import TableColumns
 from pixel_quorum.studies.base import registry
+from tests.support.summaries import summarize_with
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
 RANDOM = "pixel_quorum.attribution.methods.random.Random"
@@ -54,7 +55,7 @@ def test_small_consistent_lead_wins_despite_overlapping_intervals(tmp_path):
     assert nearest.name == "b" and nearest.row["worse"] == far.row["worse"] == far.row["n"] == 20
     assert nearest.lead == "0.020 [0.020, 0.020]"
     assert read_marks(run) == {"a": "best"}
-    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (study,) = summarize_with(SETTINGS | {"out": run.out})
     html = study.build_section(0).html
     assert "<b>a</b> is better than b and c" in html and "0.020 [0.020, 0.020]" in html
     main_table = html.partition("</section>")[0]
@@ -69,7 +70,7 @@ def test_insignificant_lead_is_reported_as_a_tie(tmp_path):
     (rival,) = best.rivals
     assert rival.row["difference_low"] <= 0 <= rival.row["difference_high"]
     assert rival.is_tied and read_marks(run)[rival.name] == "tie"
-    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (study,) = summarize_with(SETTINGS | {"out": run.out})
     html = study.build_section(0).html
     assert "cannot be told apart from" in html and html.count("<td><u>") == 1
 
@@ -81,7 +82,7 @@ def test_more_images_are_conditional_and_never_a_large_multiple_of_those_seen(
     """With a standard deviation of 0.107, the leads need about 41 and 120,000 images in all."""
     aucs = 0.5 + lead + np.tile([0.1, -0.1], 4)
     run = write_run(tmp_path, {"a": list(aucs), "b": [0.5] * 8})
-    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (study,) = summarize_with(SETTINGS | {"out": run.out})
     (stored,) = study.extra_files["comparisons"]["more_images"].to_pylist()
     assert 8 + stored == pytest.approx((2.8 * aucs.std(ddof=1) / lead) ** 2 * 4 / 3, rel=0.3)
     sentence = f"If the true lead is this large, about {shown} more images should settle it."
@@ -122,7 +123,7 @@ def test_report_and_table_agree_for_any_reference(tmp_path):
     run = write_run(tmp_path, aucs)
     (best,) = find_best_methods(run)
     assert [best.rivals] == [x.rivals for x in find_best_methods(run, against="c")]
-    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (study,) = summarize_with(SETTINGS | {"out": run.out})
     html, rival = study.build_section(0).html, best.rivals[0]
     mean, low, high = (rival.row[f"difference{end}"] for end in ("", "_low", "_high"))
     assert f"{-mean:.3f} [{-high:.3f}, {-low:.3f}]" in html
@@ -151,7 +152,7 @@ def test_rows_that_explain_different_things_are_no_rivals(tmp_path, config, prep
     run = write_parts(tmp_path, *parts)
     assert read_marks(run) == {"a1": "best", "b1": "tie", "b2": "best", "a2": "tie"}
     assert find_best_methods(run)[1].column.setup == label
-    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (study,) = summarize_with(SETTINGS | {"out": run.out})
     tables = [study.document.tables[name].for_paper for name in ("results", "results_2")]
     best_means = [x.rows[row][column][:5] for x in tables for row, column in x.bold_cells]
     assert sorted(best_means) == ["0.300", "0.900"]
@@ -160,7 +161,7 @@ def test_rows_that_explain_different_things_are_no_rivals(tmp_path, config, prep
 def test_single_method_has_no_verdict(tmp_path):
     run = write_run(tmp_path, {"a": [0.5, 0.6]})
     assert find_best_methods(run) == []
-    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (study,) = summarize_with(SETTINGS | {"out": run.out})
     assert "Best method" not in study.build_section(0).html
 
 
@@ -168,7 +169,7 @@ def test_equal_means_are_reported_without_a_lead(tmp_path):
     run = write_run(tmp_path, {"a": [1.0] * 8, "b": [1.0] * 8, "c": [0.5] * 8})
     (best,) = find_best_methods(run)
     assert best.outcome == "is no better than b on these images"
-    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (study,) = summarize_with(SETTINGS | {"out": run.out})
     assert "the next best" not in study.build_section(0).html
     assert "-0.000" not in study.document.to_text() + study.document.tables["comparisons"].to_text()
 
@@ -186,7 +187,7 @@ def test_interval_of_a_proportion_is_clipped_at_one(tmp_path):
         for i, hit in enumerate(hits)
     ]
     run = write_parts(tmp_path / "run", (rows, make_provenance("a", "a")))
-    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (study,) = summarize_with(SETTINGS | {"out": run.out})
     assert 0 < study.rows[0]["value_low"] < 0.875 and study.rows[0]["value_high"] == 1
 
 
@@ -209,7 +210,7 @@ def test_every_caption_states_a_precision_other_than_fp32(tmp_path, precision, e
         )
         for method in "ab"
     ]
-    (study,) = registry.summarize_run(SETTINGS | {"out": write_parts(tmp_path, *parts).out})
+    (study,) = summarize_with(SETTINGS | {"out": write_parts(tmp_path, *parts).out})
     assert "results" in study.document.tables
     for table in study.document.tables.values():
         formats = table.to_all_formats()

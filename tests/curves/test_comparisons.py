@@ -14,6 +14,7 @@ from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
 from pixel_quorum.studies.base import registry
 from tests.support.files import write_tar
+from tests.support.summaries import summarize_with
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 200, "confidence": 0.95, "seed": 0}
@@ -84,7 +85,7 @@ def run(tmp_path_factory) -> RunDir:
 
 
 def summarize(run: RunDir, **settings) -> registry.StudySummary:
-    (study,) = registry.summarize_run(SETTINGS | settings | {"out": run.out})
+    (study,) = summarize_with(SETTINGS | settings | {"out": run.out})
     return study
 
 

@@ -10,9 +10,9 @@ from pixel_quorum.analysis.statistics.summary_files import replace_table
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.errors import UsageError
 from pixel_quorum.jobs import figures, show
-from pixel_quorum.studies.base import registry
 from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
+from tests.support.summaries import summarize_with
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
 
@@ -45,7 +45,7 @@ def run(tmp_path) -> RunDir:
 @pytest.fixture
 def aggregated_run(run) -> RunDir:
     settings = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
-    (study,) = registry.summarize_run(settings | {"out": run.out})
+    (study,) = summarize_with(settings | {"out": run.out})
     replace_table(run, "curves", study.extra_files["curves"])
     return run
 

@@ -5,9 +5,9 @@ import pytest
 from PIL import Image
 
 from pixel_quorum.curves.report.gallery_tiles import find_best_prefix
-from pixel_quorum.studies.base import registry
 from tests.support.files import encode, write_tar
 from tests.support.report_data import decode_numbers, list_items
+from tests.support.summaries import summarize_with
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
 SUBSET = {
@@ -43,7 +43,7 @@ def build_tiles(tmp_path):
             part_rows = [row for row in rows if row["fingerprint"] == fingerprint]
             parts.append((part_rows, metadata | {"preprocessing": PREPROCESSING}))
         run = write_parts(tmp_path / "run", *parts)
-        (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+        (study,) = summarize_with(SETTINGS | {"out": run.out})
         return list_items(study.build_section(1))
 
     return build

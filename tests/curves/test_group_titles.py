@@ -2,6 +2,7 @@
 
 import itertools
 import re
+from dataclasses import fields
 
 import numpy as np
 import pytest
@@ -16,11 +17,14 @@ from pixel_quorum.core.storage.provenance import StoredSettings
 from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
 from pixel_quorum.jobs import aggregate as job
+from pixel_quorum.runtime.aggregation import select_aggregation_options
+from pixel_quorum.runtime.config.job_schemas import AggregateConfig
 from pixel_quorum.studies.base import registry
 from pixel_quorum.studies.base.titles import build_group_names
 from pixel_quorum.studies.undesirable.rows import MASKS
 from tests.support.files import encode, write_tar
 from tests.support.report_data import list_views, read_image_index
+from tests.support.summaries import summarize_with
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
@@ -31,7 +35,7 @@ TIMM = "pixel_quorum.models.timm.TimmModel"
 
 
 def summarize(run: RunDir) -> registry.StudySummary:
-    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (study,) = summarize_with(SETTINGS | {"out": run.out})
     return study
 
 
@@ -262,7 +266,7 @@ def test_all_row_kinds_are_registered_and_an_empty_run_is_rejected(tmp_path):
     folders = {kind.folder for kind in registry.load_row_kinds()}
     assert folders == {"results", "audit", "evidence", "masks"}
     with pytest.raises(UsageError, match=r"has no rows. Run `pixel-quorum run` or"):
-        registry.summarize_run(SETTINGS | {"out": str(tmp_path)})
+        summarize_with(SETTINGS | {"out": str(tmp_path)})
 
 
 @pytest.mark.parametrize(
@@ -276,6 +280,13 @@ def test_invalid_aggregation_setting_is_named(override):
 def test_aggregation_options_have_the_defaults_of_the_command():
     command_options = read_options(registry.AggregationOptions, job.main.settings(["out=x"]))
     assert command_options == registry.AggregationOptions(plugins=[])
+
+
+def test_every_aggregation_option_receives_its_setting():
+    names = [field.name for field in fields(registry.AggregationOptions) if field.name != "cells"]
+    values: dict = {name: f"value:{name}" for name in names}
+    options = select_aggregation_options(AggregateConfig(**values))
+    assert options == registry.AggregationOptions(**values)
 
 
 def build_mask_row(key: str, fingerprint: str, method: str = "f_tc", **columns) -> dict:

@@ -9,7 +9,7 @@ from pixel_quorum.analysis.report.file_names import key_to_file_name, slugify
 from pixel_quorum.analysis.report.tables import Table
 from pixel_quorum.curves.analysis import paper_tables
 from pixel_quorum.errors import UsageError
-from pixel_quorum.studies.base import registry
+from tests.support.summaries import summarize_with
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
@@ -42,7 +42,7 @@ def write_run(tmp_path, *datasets: str):
 
 
 def test_paper_table_has_the_configured_rows_and_columns(tmp_path):
-    (study,) = registry.summarize_run(SETTINGS | {"out": write_run(tmp_path, "toy").out})
+    (study,) = summarize_with(SETTINGS | {"out": write_run(tmp_path, "toy").out})
     table = study.document.tables["table_1_toys_toy_2024"]
     assert list(table.heads) == ["method", "Deletion ↓", "4 %"]
     assert [row[0] for row in table.rows] == ["Grad-CAM", "+ ours"]
@@ -60,7 +60,7 @@ def test_paper_table_has_the_configured_rows_and_columns(tmp_path):
 
 
 def test_each_dataset_gets_its_own_columns(tmp_path):
-    (study,) = registry.summarize_run(SETTINGS | {"out": write_run(tmp_path, "cub", "celeba").out})
+    (study,) = summarize_with(SETTINGS | {"out": write_run(tmp_path, "cub", "celeba").out})
     table = study.document.tables["table_1_toys_toy_2024"]
     assert set(table.heads) == {"method"} | {
         f"{name} {column['head']}"

@@ -19,10 +19,11 @@ from pixel_quorum.inference.game import OBJECTIVES
 from pixel_quorum.jobs import run as main_job
 from pixel_quorum.runtime.config import CONF_DIR
 from pixel_quorum.runtime.config.error_messages import read_experiment_jobs
-from pixel_quorum.studies.base import build_work, registry
+from pixel_quorum.studies.base import build_work
 from pixel_quorum.studies.base.work.loading import build_model_loader
 from tests.support import paper
 from tests.support.commands import run_job_inline
+from tests.support.summaries import summarize_with
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
@@ -103,7 +104,7 @@ def test_published_numbers_appear_in_terminal_report_and_csv(tmp_path):
         (rows, make_provenance("f", published={"moxi": PUBLISHED, "lime": {"insertion": 0.1}}))
     ]
     parts.append(([make_curve_row("a", "g", "gradcam", target=3)], make_provenance("g", "gradcam")))
-    (study,) = registry.summarize_run(SETTINGS | {"out": write_parts(tmp_path, *parts).out})
+    (study,) = summarize_with(SETTINGS | {"out": write_parts(tmp_path, *parts).out})
     head, _, *lines = study.document.to_text().splitlines()
     assert head.split("  ")[0] == "method" and head.count("published") == 2
     (line,) = (line for line in lines if line.startswith("moxi "))
@@ -187,7 +188,7 @@ def test_a_search_on_its_own_groups_has_optimised_the_curves_of_its_masking():
 
 def test_outputs_omit_published_columns_without_published_numbers(tmp_path):
     out = write_parts(tmp_path, ([make_curve_row("a", "f")], make_provenance("f"))).out
-    (study,) = registry.summarize_run(SETTINGS | {"out": out})
+    (study,) = summarize_with(SETTINGS | {"out": out})
     html = study.build_section(0).html
     assert "ublished" not in study.document.to_text() + html + str(study.rows)
 
@@ -200,7 +201,7 @@ def test_several_sources_are_listed_with_their_methods(tmp_path):
         )
         for m, source in (("moxi", "A, Table 1"), ("rise", "B, Table 2"))
     ]
-    (study,) = registry.summarize_run(SETTINGS | {"out": write_parts(tmp_path, *parts).out})
+    (study,) = summarize_with(SETTINGS | {"out": write_parts(tmp_path, *parts).out})
     assert study.document.to_text().endswith("published: A, Table 1 (moxi); B, Table 2 (rise)")
 
 

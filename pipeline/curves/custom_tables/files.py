@@ -6,12 +6,10 @@ from collections.abc import Sequence
 from dataclasses import asdict, replace
 
 from ...analysis.report.tables import Table
-from ...core.components.options import read_options
 from ...core.storage import Storage, open_rows
 from ...errors import UsageError
 from ...runtime.aggregation import save_table
 from ...runtime.sweep import load_cell_records
-from ...studies.base import AggregationOptions
 from ...studies.base.registry import check_subset
 from ..analysis.aggregate import TableAggregate, aggregate_tables
 from ..rows import CURVES
@@ -63,12 +61,11 @@ def _aggregate_subsets(
     out: str, request: TableRequest, plugins: Sequence[str]
 ) -> list[TableAggregate]:
     """Compare the methods on each subset, as `aggregate` does for its main tables."""
-    config = request.config
-    run = open_rows(out, CURVES, config.rows)
+    options = request.options
+    run = open_rows(out, CURVES, options.rows)
     if not run.has_rows():
         raise UsageError(f"out={out}: This directory has no rows of `run`. Run that command first.")
-    options = read_options(AggregationOptions, vars(config))
     options = replace(options, plugins=plugins, cells=load_cell_records(run))
     for subset in request.subsets:
-        check_subset(run, subset, config.label_check)
+        check_subset(run, subset, options.label_check)
     return [aggregate_tables(run, replace(options, subset=subset)) for subset in request.subsets]

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from typing import Any, Self
 
 from ...analysis.report.score_tables import Layout
-from ...core.components.options import read_options
 from ...errors import UsageError
-from ...runtime.config.job_schemas import AggregateConfig
+from ...runtime.config.job_schemas import TableConfig
+from ...studies.base import AggregationOptions
 from ..analysis.setting_values import normalise_value
 
 NAME_PATTERN = re.compile(r"[A-Za-z0-9][\w-]{0,99}", re.ASCII)
@@ -49,9 +49,8 @@ class TableRequest:
             )
 
     @classmethod
-    def from_settings(cls, settings: Mapping[str, Any]) -> Self:
-        """Read the settings of `aggregate`. An axis or a name may have dots, and thus be nested."""
-        table = read_options(AggregateConfig, settings).table
+    def from_config(cls, table: TableConfig, statistics: Mapping[str, Any]) -> Self:
+        """Read the setting `table`. An axis or a name may have dots, and thus be nested."""
         rows = [axis.lstrip("+") for axis in table.rows]
         select = {
             axis: list(
@@ -65,20 +64,20 @@ class TableRequest:
             columns=[axis.lstrip("+") for axis in table.columns],
             select=select,
             names={key: str(text) for key, text in _iter_leaves(table.names)},
-            statistics={name: settings[name] for name in STATISTICS if name in settings},
+            statistics=statistics,
         )
 
     @property
-    def config(self) -> AggregateConfig:
+    def options(self) -> AggregationOptions:
         """The settings with which its rows are read and compared."""
-        own = {name: value for name, value in self.statistics.items() if name in STATISTICS}
-        return read_options(AggregateConfig, own)
+        known = {name: value for name, value in self.statistics.items() if name in STATISTICS}
+        return AggregationOptions(**known)
 
     @property
     def subsets(self) -> Sequence[str]:
         """The subsets of the images that it shows."""
         is_placed = "subset" in (*self.rows, *self.columns)
-        return self.select.get("subset", DEFAULT_SUBSETS if is_placed else [self.config.subset])
+        return self.select.get("subset", DEFAULT_SUBSETS if is_placed else [self.options.subset])
 
     @property
     def axes(self) -> list[str]:

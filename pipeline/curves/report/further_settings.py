@@ -15,7 +15,7 @@ UNLISTED_DATASET_SETTINGS = (
     *("name", "split", "only_with_boxes", *SELECTION_SETTINGS),  # The sentences state these.
     *("_target_", "cache_gb", "allow_pipe", *PATH_SETTINGS),  # These only say where the files are.
 )
-UNLISTED_OPTIONS = ("plugins", "display_names", "cells")
+UNLISTED_OPTIONS = ("rows", "label_check", "plugins", "display_names", "cells")
 AUTOMATIC_CHOICES = {
     "cam_layer": "the last feature map or block",
     "identity": "by a usual column if any",

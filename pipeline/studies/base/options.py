@@ -14,6 +14,8 @@ class AggregationOptions:
     The defaults are the same as in conf/aggregate.yaml.
 
     Attributes:
+        rows: The stored rows that are covered, as `open_rows` takes the choice.
+        label_check: What happens if a subset needs labels that do not fit the model.
         subset: The images that are included: `all`, `correct` (the prediction equals the label),
             `wrong`, or `<attribute>:<value>`.
         quantity: The column by which methods are compared. `value` is the result of the metric.
@@ -32,6 +34,8 @@ class AggregationOptions:
         cells: The cells of the sweep that the rows belong to. This is no setting of the command.
     """
 
+    rows: str = "current"
+    label_check: str = "stop"
     subset: str = "all"
     quantity: str = "value"
     against: str | None = None

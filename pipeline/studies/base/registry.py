@@ -19,7 +19,7 @@ from importlib import import_module
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ...core.components.options import Settings, read_options
+from ...core.components.options import Settings
 from ...core.storage import RowKind, RowScope, RunDir, RunView, open_rows
 from ...core.storage.selections import check_one_split
 from ...errors import UsageError
@@ -140,42 +140,37 @@ def load_study(name: str) -> Study:
 
 
 def summarize_run(
-    settings: Mapping[str, Any],
+    out: str,
+    options: AggregationOptions,
     scopes: Mapping[str, RowScope | None] | None = None,
     on_table: OnTable | None = None,
 ) -> list[StudySummary]:
     """Aggregate the stored rows of the studies in a run directory. Nothing is written.
 
     Args:
-        settings: The run directory as `out`, optionally `rows` as `open_rows` takes it, and any
-            fields of `AggregationOptions`.
+        out: The run directory.
+        options: The choice of rows, and the settings of the statistics.
         scopes: The rows to aggregate, by the name of their study. Other studies are left out. For a
-            scope of None, and without this argument, the setting `rows` chooses the rows.
+            scope of None, and without this argument, `options.rows` chooses the rows.
         on_table: Gets the table early, if only one study has rows, and it can provide that.
 
     Returns:
         A summary for each study that has rows, in the order of `list_studies`.
 
     Raises:
-        UsageError: If the options are invalid, or if no study has rows.
+        UsageError: If the subset cannot be formed, or if no study has rows.
     """
-    out = settings["out"]
-    options = read_options(AggregationOptions, settings)
     scopes = dict.fromkeys(_list_reported_studies()) if scopes is None else scopes
 
     def open_study(kind: RowKind) -> RunView:
         """Open the rows of one study."""
         scope = scopes[kind.study]
-        return (
-            scope.open(out, kind)
-            if scope
-            else open_rows(out, kind, settings.get("rows", "current"))
-        )
+        return scope.open(out, kind) if scope else open_rows(out, kind, options.rows)
 
     runs = [open_study(load_row_kind(name)) for name in _list_reported_studies() if name in scopes]
     for run in runs:
         if not find_study(run.kind.study).judges_model:
-            check_subset(run, options.subset, settings.get("label_check", "stop"))
+            check_subset(run, options.subset, options.label_check)
     studies = [(load_study(run.kind.study), run) for run in runs if run.has_rows()]
     summaries = [
         study.aggregate_table_first(run, options, on_table)

@@ -16,9 +16,9 @@ import pytest
 from PIL import Image
 
 from pixel_quorum.analysis.report import page as report
-from pixel_quorum.studies.base import registry
 from tests.support import paper
 from tests.support.files import encode, write_tar
+from tests.support.summaries import summarize_with
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
 pytestmark = pytest.mark.browser
@@ -102,7 +102,7 @@ def report_url(tmp_path_factory) -> str:
         preprocessing = PREPROCESSING | {"input_size": [3, 56, 56]}
         parts.append((rows, entry | {"preprocessing": preprocessing}))
     run = write_parts(folder / "run", *parts)
-    (summary,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (summary,) = summarize_with(SETTINGS | {"out": run.out})
     section = replace(
         summary.build_section(len(KEYS)),
         image_groups={GROUP: [f"toy/s.tar/{k}" for k in (*KEYS[:3], "omitted")]},

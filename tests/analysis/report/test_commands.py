@@ -65,7 +65,7 @@ def test_every_setting_of_aggregate_survives_its_command_line():
     change_no_number = {"out", "shards", "tracking", "display_names", "join", "lock", "table"}
     assert defaults.keys() - changed.keys() == change_no_number
     names = {"moxi": 'Ours, "${best}" (2)'}
-    arguments = format_arguments(defaults | changed, names)
+    arguments = format_arguments(AggregateConfig(**changed), names)
     (command,) = list_commands("", "run", arguments, is_last_only=False)
     settings = aggregate.main.settings(shlex.split(command)[2:])
     assert {name: settings[name] for name in changed} == changed

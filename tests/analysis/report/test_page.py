@@ -13,10 +13,10 @@ from pixel_quorum.analysis.report.method_styles import CONTROL_NAMES, MethodStyl
 from pixel_quorum.analysis.statistics.summary_files import replace_table
 from pixel_quorum.core.storage import RunDir, Storage
 from pixel_quorum.errors import UsageError
-from pixel_quorum.studies.base import registry
 from tests.jobs.tables.parsers import parse_html
 from tests.support.files import encode, write_tar
 from tests.support.report_data import read_image_index, read_inline_images, read_json_element
+from tests.support.summaries import summarize_with
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
@@ -54,7 +54,7 @@ def run(tmp_path) -> RunDir:
 
 
 def build_section(run: RunDir, gallery: int = 9, **settings):
-    (summary,) = registry.summarize_run(SETTINGS | {"out": run.out} | settings)
+    (summary,) = summarize_with(SETTINGS | {"out": run.out} | settings)
     return summary.build_section(gallery)
 
 
@@ -167,7 +167,7 @@ def test_subsets_and_quantities_have_curves_of_their_own(run):
 
 
 def test_stored_curves_equal_the_plotted_curves(run):
-    (summary,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (summary,) = summarize_with(SETTINGS | {"out": run.out})
     replace_table(run, "curves", summary.extra_files["curves"])
     drawn, stored = (
         list_curves(summary.build_section(0)),
@@ -225,7 +225,7 @@ def test_overview_states_how_many_patches_suffice_for_the_decision(tmp_path):
         node = {"_target_": RANDOM} if method == "random" else {"_target_": "pipeline.x.Moxi"}
         parts.append((rows, make_provenance(method, method, methods={method: node})))
     run = write_parts(tmp_path / "run", *parts)
-    section, (summary,) = build_section(run), registry.summarize_run(SETTINGS | {"out": run.out})
+    section, (summary,) = build_section(run), summarize_with(SETTINGS | {"out": run.out})
     assert summary.document.texts["answer"] == (
         "1 of 4 patches is enough for the model's decision, with a probability of 0.11. These are "
         'the medians of 3 images in the order of moxi, on the curve of "insertion AUC, patches". '
@@ -257,7 +257,7 @@ def test_images_whose_blank_gives_the_decision_are_counted_apart(tmp_path, flips
     rows = [make_curve_row(key, "moxi", flip=flip) for key, flip in zip("abcd", flips, strict=True)]
     methods = {"moxi": {"_target_": "pipeline.x.Moxi"}}
     run = write_parts(tmp_path / "run", (rows, make_provenance("moxi", "moxi", methods=methods)))
-    (summary,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    (summary,) = summarize_with(SETTINGS | {"out": run.out})
     assert all(phrase in summary.document.texts["answer"] for phrase in phrases)
     html = build_section(run).html
     assert "blank image" in html and "0 of 4" not in html and "nan" not in html

@@ -12,7 +12,7 @@ from pixel_quorum.core.storage import Storage
 from pixel_quorum.runtime import tracking
 from pixel_quorum.runtime.tracking import records, sync
 from pixel_quorum.runtime.tracking.staged_files import stage_files_in
-from pixel_quorum.studies.base import registry
+from tests.support.summaries import summarize_with
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 from tests.support.wandb_files import read_wandb_run
 from tests.support.wandb_server import serve_wandb
@@ -42,7 +42,7 @@ def log_tables(out: str) -> None:
         "out": run.out,
         "tracking": {"mode": "offline", "project": "p", "samples": 1, "private": False},
     }
-    (summary,) = registry.summarize_run(settings)
+    (summary,) = summarize_with(settings)
     summary.document["summary/images"] = Pictures(
         lambda _: [{"image": np.ones((4, 4, 3), np.uint8)}]
     )

@@ -19,7 +19,7 @@ from pixel_quorum.runtime.tracking import charts, records
 from pixel_quorum.runtime.tracking.records import RunRecord
 from pixel_quorum.runtime.tracking.sync import upload_offline_runs
 from pixel_quorum.runtime.tracking.wandb_run import WandbRun
-from pixel_quorum.studies.base import registry
+from tests.support.summaries import summarize_with
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 
@@ -191,7 +191,7 @@ def test_tensorboard_logs_curves_numbers_and_the_summary_table(tmp_path):
     tracking_settings = {"mode": "tensorboard", "samples": 0}
     settings = {"subset": "all", "grid": 3, "resamples": 20, "confidence": 0.95, "seed": 0}
     settings |= {"out": run.out, "tracking": tracking_settings}
-    summaries = registry.summarize_run(settings)
+    summaries = summarize_with(settings)
     for _ in range(2):
         tracking.log_aggregation(settings, summaries)
     (folder,) = (tmp_path / "run" / "tensorboard").iterdir()

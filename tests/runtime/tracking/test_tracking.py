@@ -39,8 +39,8 @@ from pixel_quorum.runtime.tracking import (
 )
 from pixel_quorum.runtime.tracking.progress import ProgressWatcher
 from pixel_quorum.runtime.tracking.wandb_run import WandbRun
-from pixel_quorum.studies.base import registry
 from tests.support.files import encode, write_tar
+from tests.support.summaries import summarize_with
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 from tests.support.wandb_files import read_image_table, read_wandb_run, read_wandb_runs
 
@@ -103,7 +103,7 @@ def run(tmp_path_factory):
     config = parts[0][1]["config"] | {"out": directory.out, "tracking": OFFLINE}
     config["model"] = config["model"] | {"kwargs": {"api_key": "hush"}}
     settings = AGGREGATE | {"out": directory.out, "tracking": OFFLINE}
-    study_summaries = registry.summarize_run(settings)
+    study_summaries = summarize_with(settings)
     for study in study_summaries:
         save_summary(directory, study.name, study.rows)
     directory.write(directory.path("report", "index.html"), b"<html>")
@@ -217,7 +217,7 @@ def test_run_without_findings_logs_no_findings_table(tmp_path):
     manifest = {"version": ROWS_VERSION, "groups": [], "evidence": "f"}
     run.write(run.path(MANIFEST_PATH), json.dumps(manifest).encode())
     settings = AGGREGATE | {"out": run.out, "tracking": OFFLINE}
-    tracking.log_aggregation(settings, registry.summarize_run(settings))
+    tracking.log_aggregation(settings, summarize_with(settings))
     (folder,) = tmp_path.glob("wandb/offline-run-*")
     assert not {"findings", "findings/images"} & read_wandb_run(folder)["state"]["summary"].keys()
 
@@ -319,7 +319,7 @@ def test_online_aggregation_resumes_the_evaluations_run(tmp_path, monkeypatch):
     settings = AGGREGATE | {"out": directory.out, "tracking": online}
     track_evaluation(tmp_path / "run", config)
     for overrides in ({}, {}, {"resamples": 30}):
-        tracking.log_aggregation(settings | overrides, registry.summarize_run(settings | overrides))
+        tracking.log_aggregation(settings | overrides, summarize_with(settings | overrides))
     track_evaluation(tmp_path / "run", config)
     first, resumed, other, again = RecordingTracker.opened
     assert first.id == resumed.id == again.id != other.id
@@ -388,7 +388,7 @@ def test_tracking_errors_become_warnings(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(wandb, "init", refuse)
     directory = write_parts(tmp_path / "run", ([make_curve_row("a", "f")], make_provenance("f")))
     settings = AGGREGATE | {"out": directory.out, "tracking": OFFLINE}
-    tracking.log_aggregation(settings, registry.summarize_run(settings))
+    tracking.log_aggregation(settings, summarize_with(settings))
     assert "Logging failed, but the results are on disk: no network" in caplog.text
     track_evaluation(tmp_path / "run", settings)
     assert "Tracking has stopped, but results are unaffected: no network" in caplog.text
