@@ -53,6 +53,7 @@ def main(config: CheckConfig, settings: dict[str, Any]) -> None:
     from pixel_quorum.preflight.mixed_precision import check_precision
     from pixel_quorum.preflight.sampling import draw_from_all_classes
     from pixel_quorum.runtime.run.session import RunSession
+    from pixel_quorum.runtime.run.settings import EngineOptions, ModelOptions
     from pixel_quorum.runtime.run.stopping import StopSignal
     from pixel_quorum.studies.base.registry import build_work
     from pixel_quorum.studies.base.statement import state_work
@@ -60,7 +61,9 @@ def main(config: CheckConfig, settings: dict[str, Any]) -> None:
 
     gaps, measured, refusal, needs_labels = {}, {}, None, True
     with RunSession("curves", StopSignal(), record=lambda *_: None) as session:
-        model = session.model.load(settings, choose_device())
+        engine = EngineOptions(precision=config.engine.precision)
+        options = ModelOptions(model=config.model, engine=engine, plugins=config.plugins)
+        model = session.model.load(options, choose_device())
         data, model, _ = match_dataset(settings, build_dataset(settings), model)
         print(state_images(data)[0], flush=True)
         answer = build_from_settings(settings, "answer") if config.answer else None

@@ -65,7 +65,7 @@ def main(config: FindingsConfig) -> None:
         listen_for_stop(run_settings) as stop,
         RunSession("findings", stop, record=lambda *_: None, record_scope=False) as session,
     ):
-        session.lock_run_directory(run_settings)
+        session.lock_run_directory(config.out, run_settings.get("lock", {}).get("wait_s", 0.0))
         record_subjects(run_settings)
         looks = Step("groups of similar images", partial(record_looks, session, run_settings))
         steps = (*FIRST_STEPS, looks, *TEST_STEPS, *LAST_STEPS)

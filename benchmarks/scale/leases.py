@@ -31,7 +31,7 @@ from pixel_quorum.runtime.run.driver import Driver
 from pixel_quorum.runtime.run.request import RunRequest
 from pixel_quorum.runtime.run.reuse.worklist import Worklist
 from pixel_quorum.runtime.run.schedule import ActorReport
-from pixel_quorum.runtime.run.settings import ClusterSettings
+from pixel_quorum.runtime.run.settings import ClusterSettings, RunOptions
 from pixel_quorum.runtime.run.stopping import StopSignal
 from pixel_quorum.runtime.run.workers import actors
 from pixel_quorum.runtime.run.workers.cluster import connect_to_ray
@@ -118,9 +118,9 @@ def measure_driver(n_images: int, cluster: ClusterSettings) -> str:
             first_result_times.append(time.perf_counter())
 
     with tempfile.TemporaryDirectory() as directory:
-        settings = {"out": str(Path(directory) / "run"), "cluster": cluster}
-        pool = actors.ActorPool(settings, plan_actor_layout(cluster))
-        driver = Driver(settings, worklist, pool, record_first_result, lambda: None, StopSignal())
+        options = RunOptions(out=str(Path(directory) / "run"), cluster=cluster)
+        pool = actors.ActorPool(options, plan_actor_layout(cluster))
+        driver = Driver(options, worklist, pool, record_first_result, lambda: None, StopSignal())
         cpu_start = time.process_time()
         driver.evaluate()
         seconds = time.perf_counter() - first_result_times[0]

@@ -129,7 +129,7 @@ class _Audit:
         print(f"{work.data.name}: {images}, {model.name}", flush=True)
         check = session.model.resolve_facts(settings, work)
         warnings += [work.classes.warning, check.question]
-        session.lock_run_directory(settings)
+        session.lock_run_directory(settings["out"], settings["lock"]["wait_s"])
         record_command([settings])
         self.settings = settings
         return work, warnings

@@ -32,6 +32,7 @@ class Evaluation(ModelOptions):
     target: str = "prediction"
     answer: Settings | None = None
     players: Settings = field(default_factory=dict)
+    masking: Settings | None = None
     curve_masking: Settings = field(default_factory=dict)
     curve_maskings: Mapping[str, Settings] = field(default_factory=dict)
     curve_points: int | None = None

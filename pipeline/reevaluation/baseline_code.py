@@ -15,7 +15,7 @@ from ..curves.trial_subjects import build_subjects
 from ..errors import RunError, UsageError
 from ..models import Model
 from ..runtime.run.errors import ClusterLostError
-from ..runtime.run.settings import RunOptions
+from ..runtime.run.settings import ModelOptions, RunOptions
 from ..runtime.run.stopping import listen_for_stop
 from ..runtime.run.user_code.examination_sites import LocalSite, Sites
 from ..runtime.run.user_code.examiner import Examiner
@@ -69,13 +69,13 @@ def _repeat_trials(
 ) -> Iterator[tuple[Subject, Repetition]]:
     """Repeat each trial once. With Ray, a worker loads the checkpoint for the first function."""
     trials = {key: trial for key, trial in read_trials(run).items() if trial.is_repeatable}
-    is_in_process = read_options(RunOptions, evaluations[0]).is_in_process
-    with listen_for_stop(evaluations[0]) as stop, WorkerCache(load_configured_model) as workers:
+    with listen_for_stop(evaluations[0]) as stop, WorkerCache(ModelOptions.load_model) as workers:
         for settings in evaluations:
+            options = read_options(RunOptions, settings)
             local = LocalSite(Examiner(CURVES.study, settings, model))
-            wait_for_pool = partial(workers.wait_for_pool, settings)
-            worker = WorkerSite(CURVES.study, settings, wait_for_pool, stop)
-            sites = Sites(functions=local if is_in_process else worker, network=local)
+            wait_for_pool = partial(workers.wait_for_pool, options)
+            worker = WorkerSite(CURVES.study, settings, options, wait_for_pool, stop)
+            sites = Sites(functions=local if options.is_in_process else worker, network=local)
             for position, subject in enumerate(build_subjects(settings, model)):
                 trial = None if subject.has_declared_version else trials.pop(subject.key, None)
                 if not (trial and (image := read_trial_image(run, trial.image))):

@@ -26,7 +26,7 @@ class FakeActorPool:
         self.idle: list = []
         self.members: dict[str, PoolActor] = {}
         self.inbox: queue.SimpleQueue = queue.SimpleQueue()
-        self.job = PoolJob(Mock(), {})
+        self.job = PoolJob(Mock(), {}, Mock())
         self.assigned_positions: dict[str, list[int]] = {}
         self.durable_rows: dict[str, set] = {}
         self.last_reported_images: dict[str, list] = {}

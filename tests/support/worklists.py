@@ -10,7 +10,7 @@ from pixel_quorum.runtime.run.reuse.current_rows import CurrentRows
 from pixel_quorum.runtime.run.reuse.inspection import Inspector
 from pixel_quorum.runtime.run.reuse.stored_state import StateReader
 from pixel_quorum.runtime.run.reuse.worklist import Worklist
-from pixel_quorum.runtime.run.settings import ModelOptions
+from pixel_quorum.runtime.run.settings import RunOptions
 from pixel_quorum.runtime.run.user_code.examination_sites import LocalSite, Sites
 from pixel_quorum.runtime.run.user_code.examiner import Examiner
 from pixel_quorum.runtime.run.user_code.versions import UserCode
@@ -49,9 +49,10 @@ def request_all(work, settings=None):
 def open_rows(run, work, settings=None, *, retry=False, log=print) -> tuple[CurrentRows, Inspector]:
     settings = settings or {}
     request = replace(request_all(work, settings), retries_failed=retry)
-    code = UserCode(run, settings, ())
+    options = read_options(RunOptions, {"cluster": {}, **settings, "out": run.out})
+    code = UserCode(run, options)
     site = LocalSite(Examiner("curves", {**settings, "out": run.out}, work.model, built_work=work))
-    inspector = Inspector(run, work, code, read_options(ModelOptions, settings), Sites(site, site))
+    inspector = Inspector(run, work, code, options, Sites(site, site))
     return CurrentRows(StateReader(run), request, log), inspector
 
 

@@ -3,7 +3,7 @@
 This module imports PyTorch.
 """
 
-from ...core.components.options import Settings, read_options
+from ...core.components.options import Settings
 from ...core.components.user_code.debugging import skip_breakpoints
 from ...core.system.terminal import announce_if_slow
 from ...data.selection import ShardSelection
@@ -25,11 +25,11 @@ LABEL_CHECK_SAMPLES = 3
 
 
 def build_checked_request(
-    work: Work, settings: Settings, sites: Sites, model: DriverModel
+    work: Work, settings: Settings, options: RunOptions, sites: Sites, model: DriverModel
 ) -> RunRequest:
     """Test a work's settings, choose its images, and test its files and its assumptions."""
-    _try_settings(work, settings, sites)
-    images = _select_images(work, read_options(RunOptions, settings).dataset)
+    _try_settings(work, options, sites)
+    images = _select_images(work, options.dataset)
     model.check_files(work)
     statement = ""
     if work.kind.study == MAIN_STUDY:
@@ -38,21 +38,21 @@ def build_checked_request(
     return build_request(work, settings, images, statement)
 
 
-def _try_settings(work: Work, settings: Settings, sites: Sites) -> None:
+def _try_settings(work: Work, options: RunOptions, sites: Sites) -> None:
     """Try the settings on the CPU, unless that calls a plugin's method or this process has a GPU.
 
     A worker with a GPU tries them in any case.
     """
-    options = read_options(RunOptions, settings)
+    checks = build_checks(work)
     if options.is_in_process:
         # The caller's own function may remember its first network, which must be the worker's.
         if choose_local_device(options) == "cpu":
-            build_checks(work).check_settings()
-    elif any(subject.is_plugin for subject in build_checks(work).iter_trial_subjects()):
+            checks.check_settings()
+    elif any(subject.is_plugin for subject in checks.iter_trial_subjects()):
         sites.functions.ask(Examiner.check_settings, "the methods")
     else:
         with skip_breakpoints():
-            build_checks(work).check_settings()
+            checks.check_settings()
 
 
 def _select_images(work: Work, dataset_settings: Settings) -> list[ShardSelection]:

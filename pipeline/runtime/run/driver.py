@@ -6,12 +6,11 @@ The driver keeps only counts. The workers write their rows to the run directory 
 import logging
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from concurrent.futures import Future
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from dataclasses import replace
+from typing import TYPE_CHECKING
 
-from ...core.components.options import read_options
 from ...core.storage import RunDir, Writer
 from ...core.storage.writer import RowIdentity, register_writer
 from ...core.system.devices import reports_out_of_memory
@@ -25,6 +24,7 @@ from .errors import translate_write_errors
 from .requested_gpus import refuse_unusable_gpu
 from .reuse.worklist import Worklist
 from .schedule import ActorReport, CrashBisection, Image, Schedule
+from .settings import RunOptions
 from .status import ActorStatus, Status
 from .stopping import StopSignal
 from .workers.pool import PoolActor, PoolJob, WorkerDiedError, WorkerPool, describe_worker_error
@@ -49,23 +49,13 @@ MISSED_REPORTS_UNTIL_SILENT = 5
 """The number of report intervals without a report after which an actor is shown as silent."""
 
 
-@dataclass(frozen=True)
-class _FaultLimits:
-    """The `cluster` settings that limit retries and waits; see `conf/cluster/local.yaml`."""
-
-    tries: int
-    image_deadline_s: float
-    grace_s: float
-    placement_timeout_s: float
-
-
 class Driver:
     """Gets every missing row of a worklist committed, replacing actors that die or hang.
 
     Args:
-        settings: The complete settings of the run. They are sent to the workers.
+        options: The options of the run. The workers get them with the settings of the request.
         worklist: The missing rows, in the order in which they are computed.
-        pool: The actors, which hold the model of these settings.
+        pool: The actors, which hold the model of these options.
         report_progress: Called with the status of the run several times per second.
         check_lock: Raises an error if this process no longer holds the run directory's lock.
         stop: Its `reason` is set when the run should stop early.
@@ -73,23 +63,23 @@ class Driver:
 
     def __init__(
         self,
-        settings: Mapping[str, Any],
+        options: RunOptions,
         worklist: Worklist,
         pool: WorkerPool,
         report_progress: Callable[[Status], None],
         check_lock: Callable[[], None],
         stop: StopSignal | EarlyStopping,
     ):
-        self.settings = settings
+        self.options = options
         self.worklist = worklist
         self.pool = pool
         self.report_progress = report_progress
         self.check_lock = check_lock
         self.stop = stop
-        self.limits = read_options(_FaultLimits, settings["cluster"])
-        self.run = RunDir(settings["out"], worklist.work.kind)
-        suspects = CrashBisection(self.limits.tries)
-        self.schedule = Schedule(suspects, self.limits.image_deadline_s)
+        self.limits = options.cluster
+        self.run = RunDir(options.out, worklist.work.kind)
+        suspects = CrashBisection(self.limits["tries"])
+        self.schedule = Schedule(suspects, self.limits["image_deadline_s"])
         self.crash_history = CrashHistory(self.run, suspects, worklist)
         suspected = self.crash_history.extract_suspects()
         self.schedule.add_images(image for image in worklist.images if image not in suspected)
@@ -121,7 +111,7 @@ class Driver:
             UsageError: If no actor can be placed, or a worker rejects the settings.
             RunError: If workers cannot start or commit, the lock is lost, or Ray dies.
         """
-        self.pool.job = PoolJob(self.run, dict(self.settings))
+        self.pool.job = PoolJob(self.run, dict(self.worklist.request.settings), self.options)
         try:
             with self.pool.watch_cluster() as self._check_cluster:
                 while not self._should_end():
@@ -228,7 +218,7 @@ class Driver:
         if self._grace_deadline is None:
             self._fill_actor_slots(now)
             waited_s = now - self._started_at
-            if not self._has_had_ready_actor and waited_s > self.limits.placement_timeout_s:
+            if not self._has_had_ready_actor and waited_s > self.limits["placement_timeout_s"]:
                 raise build_placement_error(self.pool.layout, waited_s)
         if self.pool.can_replace_hung_workers:
             self._kill_overdue_actors(now)
@@ -242,10 +232,10 @@ class Driver:
         logger.info(
             "Stopping because of %s. Waiting up to %g s for the images in flight.",
             self.stop.reason,
-            self.limits.grace_s,
+            self.limits["grace_s"],
         )
         # Whoever has sent the signal goes by the wall clock.
-        self._grace_deadline = time.monotonic() + self.limits.grace_s
+        self._grace_deadline = time.monotonic() + self.limits["grace_s"]
         self.schedule.stopping = True
         for member in self.pool.members.values():
             if member.is_ready and not self.schedule.states[member.name].leaving:
@@ -278,7 +268,7 @@ class Driver:
 
         Ray itself never notices that an actor hangs.
         """
-        deadline_s = self.limits.image_deadline_s
+        deadline_s = self.limits["image_deadline_s"]
         silent_s = now - self.schedule.states[member.name].last_report_at
         # Only a recent report can show which of the images hang.
         has_recent_report = silent_s < deadline_s / 2
@@ -400,7 +390,7 @@ class Driver:
         Invalid settings end the run at once.
         """
         self._commit_errors_by_node[member.node] += 1
-        is_persistent = self._commit_errors_by_node.total() >= self.limits.tries * self._n_slots
+        is_persistent = self._commit_errors_by_node.total() >= self.limits["tries"] * self._n_slots
         active_nodes = {actor.node for actor in self.pool.members.values() if actor.is_ready}
         healthy_nodes = active_nodes - self._commit_errors_by_node.keys()
         if isinstance(error, UsageError) or (is_persistent and not healthy_nodes):
@@ -444,7 +434,7 @@ class Driver:
         GPUs first get whole GPUs.
         """
         self._n_consecutive_startup_deaths += 1
-        has_tries_left = self._n_consecutive_startup_deaths < self.limits.tries
+        has_tries_left = self._n_consecutive_startup_deaths < self.limits["tries"]
         n_ready = sum(member.is_ready for member in self.pool.members.values())
         is_occupied = OCCUPIED_GPU_PHRASE in reason
         lacks_memory = reports_out_of_memory(reason) or has_ended_without_error(reason)
@@ -494,11 +484,11 @@ class Driver:
 
     def _give_up_image(self, image: Image, reason: str) -> None:
         """Write failed rows for an image that keeps killing its workers."""
-        message = f"The worker process died {self.limits.tries} times on this image: {reason}"
+        message = f"The worker process died {self.limits['tries']} times on this image: {reason}"
         work = self.worklist.work
         shard, key = self.worklist.get_shard_and_key(image)
         with translate_write_errors(self.run.out):
-            provenance = build_provenance(self.settings, work)
+            provenance = build_provenance(self.worklist.request.settings, work)
             writer = Writer(self.run, register_writer(self.run), provenance)
             missing_rows = self.worklist.get_missing_rows(image)
             rows = work.build_failed_rows(shard, key, missing_rows, message)

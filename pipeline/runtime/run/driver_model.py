@@ -2,15 +2,14 @@
 
 import gc
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from ...core.components.options import Settings, read_options
+from ...core.components.options import Settings
 from ...core.system.credentials import redact_secrets
 from ...core.system.fact_lines import print_facts
 from ...errors import UsageError
 from ...studies.base.registry import build_checks
-from .settings import RunOptions
-from .workers.worker_cache import build_model_key
+from .settings import ModelOptions
 
 if TYPE_CHECKING:
     from ...core.storage import RunDir
@@ -41,12 +40,12 @@ class DriverModel:
         self._weights_by_files: dict[str, set[str]] = {}
         self._announced_matches: set[str] = set()
 
-    def load(self, settings: Settings, device: str = "cpu") -> Model:
+    def load(self, options: ModelOptions, device: str = "cpu") -> Model:
         """Return the model of a run, reusing the previous run's if it is equal.
 
         Only a run without Ray asks for a GPU, whose copy then serves its trials and its worker.
         """
-        key = build_model_key(settings)
+        key = options.model_key
         if self._key != key:
             if self._models:  # The old model is freed before the new one is loaded.
                 self._models.clear()
@@ -56,9 +55,7 @@ class DriverModel:
             self._trials, self._calls = {}, {}
             self._key = key
         if device not in self._models:
-            from ...studies.base.work import load_configured_model
-
-            self._models[device] = load_configured_model(settings, device)
+            self._models[device] = options.load_model(device)
         return self._models[device]
 
     def open_trials(self, run: RunDir) -> Trials:
@@ -67,13 +64,15 @@ class DriverModel:
 
         return self._trials.setdefault(run.out, Trials(run))
 
-    def open_examiner(self, settings: Settings, work: Work, device: str) -> Examiner:
+    def open_examiner(
+        self, settings: Settings, options: ModelOptions, work: Work, device: str
+    ) -> Examiner:
         """Return an examiner in this process, given the work of the settings on the CPU."""
         from .user_code.examiner import Examiner
         from .user_code.trial_calls import TrialCalls
 
         calls = self._calls.setdefault(device, TrialCalls())
-        model = self.load(settings, device)
+        model = self.load(options, device)
         return Examiner(work.kind.study, settings, model, calls, work if device == "cpu" else None)
 
     def check_files(self, work: Work) -> None:
@@ -97,7 +96,7 @@ class DriverModel:
                 )
             weights.add(work.model.weights_hash)
 
-    def resolve_facts(self, settings: Settings, work: Work) -> LabelCheck:
+    def resolve_facts(self, settings: Mapping[str, Any], work: Work) -> LabelCheck:
         """Check each model against each dataset once, and say what has been found.
 
         Steps have no `label_check`, and skip it.
@@ -109,9 +108,9 @@ class DriverModel:
 
         if "label_check" not in settings:
             return LabelCheck()
-        dataset = read_options(RunOptions, settings).dataset
+        dataset = {**settings["dataset"], "slice": None, "limit": None}
         needs_labels = needs_class_order(settings, work)
-        setup = repr([self._key, {**dataset, "slice": None, "limit": None}, needs_labels])
+        setup = repr([self._key, dataset, needs_labels])
         if setup not in self._label_checks:
             result = resolve_facts(settings, work.model, work.data, needs_labels=needs_labels)
             result.announce()

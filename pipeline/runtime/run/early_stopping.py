@@ -21,14 +21,13 @@ from ...analysis.statistics.decision import (
     build_decision_record,
     shuffle_images,
 )
-from ...core.components.options import read_options
 from ...core.storage import RunDir, parts
 from ...core.storage.writer import iter_staged_paths
 from ...errors import UsageError
 from ...studies.base.result import Result, group_by_scoring
 from .deciding_metric import DecidingMetric, choose_deciding_metric
 from .request import RunRequest
-from .settings import RunOptions, UntilOptions
+from .settings import UntilOptions
 from .stopping import StopSignal
 
 logger = logging.getLogger(__name__)
@@ -39,10 +38,23 @@ MAX_CHECK_TIME_FRACTION = 0.1
 """The largest fraction of the wall time that may go into reading rows and testing."""
 
 
-def choose_tested_results(request: RunRequest) -> tuple[list[Result], DecidingMetric]:
+def build_question(until: UntilOptions) -> DecisionQuestion:
+    """Return the question that the setting `until` asks."""
+    return DecisionQuestion(
+        method=str(until.method),
+        against=str(until.against),
+        objective=until.objective,
+        quantity=until.quantity,
+        margin=until.margin,
+        alpha=until.alpha,
+    )
+
+
+def choose_tested_results(
+    request: RunRequest, question: DecisionQuestion
+) -> tuple[list[Result], DecidingMetric]:
     """Return the results of the metric and the masking that decide, and the name of these."""
     settings = request.settings
-    question = read_options(DecisionQuestion, read_options(RunOptions, settings).until or {})
     methods = question.method, question.against
     metric = choose_deciding_metric([settings], methods, question.objective, needs_curve=True)
     scorings = group_by_scoring(request.results)
@@ -57,13 +69,12 @@ class EarlyStopping:
     request must have both methods that `until` names; see `conf/until/never.yaml`.
     """
 
-    def __init__(self, run: RunDir, request: RunRequest, stop: StopSignal):
+    def __init__(self, run: RunDir, request: RunRequest, until: UntilOptions, stop: StopSignal):
         self.run = run
         self.stop = stop
-        until = read_options(RunOptions, request.settings).until or {}
-        self.seed = read_options(UntilOptions, until).seed
-        question = read_options(DecisionQuestion, until)
-        results, self.metric = choose_tested_results(request)
+        self.seed = until.seed
+        question = build_question(until)
+        results, self.metric = choose_tested_results(request, question)
         directions = {x.fingerprint: x.directions for x in results}
         self.results = PairedResults(question=question, directions=directions)
         rows = {(x.method, variant): x.fingerprint for x in results for variant in x.variants}

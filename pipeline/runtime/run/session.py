@@ -206,45 +206,43 @@ class RunSession(ExitStack):
         options = read_options(RunOptions, settings)
         study = study or self.study
         directory = study.open_directory(options.out)
-        code = UserCode(directory, settings, options.plugins)
-        cache_key = compute_cache_key(directory.kind.stored_name, settings)
+        code = UserCode(directory, options)
+        cache_key = compute_cache_key(directory.kind.stored_name, settings, options)
         with translate_write_errors(directory.out):
             cached = load_cached_request(directory, cache_key)
             has_parts = bool(directory.list_parts())
-        data = build_dataset(settings) if cached else None
-        if (
-            cached
-            and data
-            and (rows := self._open_finished_rows(directory, cached, settings, data))
-        ):
-            run = self._record(Run(options, directory, name, study, rows), data)
-            _record_images(run, data)
-            return run
+        if cached:
+            data = build_dataset(settings)
+            request = replace(cached, settings=settings)
+            if rows := self._open_finished_rows(directory, request, options, data):
+                run = self._record(Run(options, directory, name, study, rows), data)
+                _record_images(run, data)
+                return run
 
         if options.uses_embedded_ray and (cached or not has_parts or code.needs_worker()):
-            self._give_ray_head_start(settings)
+            self._give_ray_head_start(options)
         with self.stop.interrupt_preparation():
             with pause_collection():
                 from .reuse.inspection import Inspector  # It imports PyTorch.
 
-            work, request, sites = self._build_request(study, settings)
+            work, request, sites = self._build_request(study, settings, options)
             resolved = self.model.resolve_facts(settings, work).update_settings(request.settings)
             if resolved != request.settings:
-                work, request = self._rebuild_request(resolved, work, request)
-                sites = self._open_sites(study, resolved, work)
-            self._try_own_code(directory, request.settings, work, code, sites)
+                work, request = _apply_facts(resolved, work, request)
+                sites = self._open_sites(resolved, options, work)
+            self._try_own_code(directory, request, options, work, code, sites)
         if settle := registry.load_settler(study.name):
-            work, request = self._settle(settle, directory, work, request)
-            sites = self._open_sites(study, request.settings, work)
-        if request.settings["dataset"] != settings["dataset"]:
+            work, request = self._settle(settle, directory, options, work, request)
+            sites = self._open_sites(request.settings, options, work)
+        if request.settings["dataset"] != options.dataset:
             cache_key = None  # Only the model can tell how the labels are read.
-        rows = self._open_rows(directory, code.add_versions(request, work))
+        rows = self._open_rows(directory, code.add_versions(request, work), options.retry)
         inspector = Inspector(directory, work, code, options, sites)
         run = Run(options, directory, name, study, rows, inspector, cache_key)
         if options.stops_early:
             from .early_stopping import EarlyStopping
 
-            run.early_stopping = EarlyStopping(directory, run.request, self.stop)
+            run.early_stopping = EarlyStopping(directory, run.request, options.until, self.stop)
         return self._record(run, work.data)
 
     def reconcile_rows(self, run: Run) -> Worklist:
@@ -296,13 +294,13 @@ class RunSession(ExitStack):
         """
         from .workers.local_pool import choose_local_device
 
-        cluster = read_options(RunOptions, settings).cluster
-        in_process = {"actors": 0, "cpu_actors": 0, "address": None}
-        settings = {**settings, "cluster": {**cluster, **in_process}}
         options = read_options(RunOptions, settings)
+        cluster = options.cluster.copy()
+        cluster.update(actors=0, cpu_actors=0, address=None)
+        options, settings = replace(options, cluster=cluster), {**settings, "cluster": cluster}
         directory = self.study.open_directory(options.out)
-        code = UserCode(directory, settings, options.plugins)
-        work, request, sites = self._build_request(self.study, settings)
+        code = UserCode(directory, options)
+        work, request, sites = self._build_request(self.study, settings, options)
         if choose_local_device(options) != "cpu":  # A run leaves this to its worker.
             registry.build_checks(work).check_settings()
         code.run_trials(self.model.open_trials(directory), request.settings, work, sites)
@@ -342,24 +340,22 @@ class RunSession(ExitStack):
         with translate_write_errors(options.out):
             has_parts = bool(self.study.open_directory(options.out).list_parts())
         if options.uses_embedded_ray and not has_parts:
-            self._give_ray_head_start(settings)
+            self._give_ray_head_start(options)
         with self.stop.interrupt_preparation():
-            return self.model.load(settings)
+            return self.model.load(options)
 
-    def lock_run_directory(self, settings: Settings) -> None:
+    def lock_run_directory(self, out: str, wait_s: float) -> None:
         """Acquire the lock of a run's directory, and release the lock of any other directory."""
-        options = read_options(RunOptions, settings)
-        if options.out == self._locked_out:
+        if out == self._locked_out:
             return
-        directory = self.study.open_directory(options.out)
+        directory = self.study.open_directory(out)
         self._directory_stack.close()
         self._locked_out = ""
-        is_last_command = self.study.record_scope
-        locked = LockedDirectory(directory, options.lock.wait_s, is_last_command=is_last_command)
+        locked = LockedDirectory(directory, wait_s, is_last_command=self.study.record_scope)
         with self.stop.interrupt_preparation():
             self._locked = self._directory_stack.enter_context(locked)
-        self._locked_out = options.out
-        with translate_write_errors(options.out):
+        self._locked_out = out
+        with translate_write_errors(out):
             save_earlier_samples(directory)
         self._directory_stack.enter_context(self._display.count_afresh())
 
@@ -372,30 +368,19 @@ class RunSession(ExitStack):
         return merge_outcomes(self.study.outcomes, sum(counts_by_out, RowCounts()))
 
     def _build_request(
-        self, study: StudyRuns, settings: Settings
+        self, study: StudyRuns, settings: Settings, options: RunOptions
     ) -> tuple[Work, RunRequest, Sites]:
         """Load the model, and build the work of a run and its checked request."""
         from .checks import build_checked_request  # It imports PyTorch.
 
-        work = registry.build_work(study.name, settings, model=self.model.load(settings))
+        work = registry.build_work(study.name, settings, model=self.model.load(options))
         if (level := work.data.class_level) is not None:
             # The recorded settings must give the same labels to commands that load no model.
-            dataset = read_options(RunOptions, settings).dataset
-            settings = {**settings, "dataset": {**dataset, "class_level": level}}
-        sites = self._open_sites(study, settings, work)
-        return work, build_checked_request(work, settings, sites, self.model), sites
+            settings = {**settings, "dataset": {**options.dataset, "class_level": level}}
+        sites = self._open_sites(settings, options, work)
+        return work, build_checked_request(work, settings, options, sites, self.model), sites
 
-    def _rebuild_request(
-        self, settings: Settings, work: Work, request: RunRequest
-    ) -> tuple[Work, RunRequest]:
-        """Return the work and the request for settings that hold the resolved facts."""
-        from ...studies.base.statement import state_work
-
-        work = registry.build_work(work.kind.study, settings, model=self.model.load(settings))
-        statement = request.statement and state_work(settings, work).format_text(is_brief=True)
-        return work, build_request(work, settings, request.images, statement)
-
-    def _open_sites(self, study: StudyRuns, settings: Settings, work: Work) -> Sites:
+    def _open_sites(self, settings: Settings, options: RunOptions, work: Work) -> Sites:
         """Decide where the user's code is tried. Nothing is started or called yet.
 
         A worker also answers for later runs without such code, because it keeps any patch.
@@ -404,50 +389,62 @@ class RunSession(ExitStack):
         from .workers.local_pool import choose_local_device
         from .workers.worker_site import WorkerSite
 
-        options = read_options(RunOptions, settings)
         device = choose_local_device(options) if options.is_in_process else "cpu"
-        local = LocalSite(self.model.open_examiner(settings, work, device), options.is_in_process)
+        examiner = self.model.open_examiner(settings, options, work, device)
+        local = LocalSite(examiner, options.is_in_process)
         subjects = registry.build_checks(work).iter_trial_subjects()
         self._has_had_user_code |= any(subject.role != "network" for subject in subjects)
         if options.is_in_process or not self._has_had_user_code:
             return Sites(functions=local, network=local)
-        wait_for_pool = partial(self._wait_for_pool, settings)
-        return Sites(WorkerSite(study.name, settings, wait_for_pool, self.stop), local)
+        wait_for_pool = partial(self._wait_for_pool, options)
+        worker = WorkerSite(work.kind.study, settings, options, wait_for_pool, self.stop)
+        return Sites(functions=worker, network=local)
 
-    def _give_ray_head_start(self, settings: Settings) -> None:
+    def _give_ray_head_start(self, options: RunOptions) -> None:
         """Start the first worker, which loads the model while the driver checks its own copy.
 
         The driver waits until that worker is requested. Its import of PyTorch would hold up the
         thread that starts Ray, and the worker needs longer than the driver to get ready.
         """
-        pool = self._workers.start(settings)
+        pool = self._workers.start(options)
         with self.stop.interrupt_preparation():
             wait([pool], timeout=RAY_HEAD_START_S)
 
-    def _wait_for_pool(self, settings: Settings) -> WorkerPool:
+    def _wait_for_pool(self, options: RunOptions) -> WorkerPool:
         """Return the workers once Ray is connected. A signal ends the wait."""
         with self.stop.interrupt_preparation():
-            pool = self._workers.wait_for_pool(settings)
+            pool = self._workers.wait_for_pool(options)
         self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
         return pool
 
     def _try_own_code(
-        self, directory: RunDir, settings: Settings, work: Work, code: UserCode, sites: Sites
+        self,
+        directory: RunDir,
+        request: RunRequest,
+        options: RunOptions,
+        work: Work,
+        code: UserCode,
+        sites: Sites,
     ) -> None:
         """Run the user's code on one image, and then lock the run directory."""
         trials = self.model.open_trials(directory)
-        code.run_trials(trials, settings, work, sites)
-        self.lock_run_directory(settings)
+        code.run_trials(trials, request.settings, work, sites)
+        self.lock_run_directory(options.out, options.lock.wait_s)
         if trials.forget_overtaken():
-            code.run_trials(trials, settings, work, sites)
+            code.run_trials(trials, request.settings, work, sites)
 
     def _settle(
-        self, settle: registry.Settler, directory: RunDir, work: Work, request: RunRequest
+        self,
+        settle: registry.Settler,
+        directory: RunDir,
+        options: RunOptions,
+        work: Work,
+        request: RunRequest,
     ) -> tuple[Work, RunRequest]:
         """Let a study decide a setting that depends on the stored rows or on the workers."""
 
         def list_devices() -> set[str]:
-            groups = self._wait_for_pool(request.settings).layout.groups
+            groups = self._wait_for_pool(options).layout.groups
             return {"gpu" if "num_gpus" in group.resources else "cpu" for group in groups}
 
         with translate_write_errors(directory.out):
@@ -457,24 +454,24 @@ class RunSession(ExitStack):
             self.model.announced_choice = settled.choice
         return settled.work, build_request(settled.work, settled.settings, request.images)
 
-    def _open_rows(self, directory: RunDir, request: RunRequest) -> CurrentRows:
+    def _open_rows(self, directory: RunDir, request: RunRequest, retry: str) -> CurrentRows:
         """Pair a request with the locked run directory."""
         request = replace(
             request,
-            retries_failed=read_options(RunOptions, request.settings).retry == "failed",
+            retries_failed=retry == "failed",
             follows_user_code=self._has_had_user_code,
         )
         return CurrentRows(self._locked.open_reader(directory), request, _log)
 
     def _open_finished_rows(
-        self, directory: RunDir, cached: RunRequest, settings: Settings, data: Shards
+        self, directory: RunDir, cached: RunRequest, options: RunOptions, data: Shards
     ) -> CurrentRows | None:
         """Return the rows of a cached request, unless it may have work. This takes the lock."""
         if cached.split_stamp and cached.split_stamp != stamp_split(data):
             return None
-        request = replace(cached, settings=settings, images=list(data.select_samples()))
-        self.lock_run_directory(settings)
-        rows = self._open_rows(directory, request)
+        request = replace(cached, images=list(data.select_samples()))
+        self.lock_run_directory(options.out, options.lock.wait_s)
+        rows = self._open_rows(directory, request, options.retry)
         return rows if rows.is_finished() else None
 
     def _record(self, run: Run, data: Shards) -> Run:
@@ -501,7 +498,7 @@ class RunSession(ExitStack):
         from ...inference.engine.memory import release_freed_memory
         from .workers.workload import describe_workload
 
-        options, settings = run.options, run.request.settings
+        options = run.options
         # The progress display counts the images of a sweep's cells, unless some rows are stored.
         is_new_cell = run.cell_name and worklist.n_missing_rows == worklist.n_requested_rows
         if not (run.study.announces_work or is_new_cell):
@@ -511,10 +508,10 @@ class RunSession(ExitStack):
         if not options.is_in_process:
             release_freed_memory()  # From now on, only other processes run the model.
         self.stop.raise_before_work()
-        pool = self._wait_for_pool(settings)
+        pool = self._wait_for_pool(options)
         if self._advisor is not None:  # The first worker still has its GPU to itself.
-            self._advisor.advise(settings, worklist, pool)
-        pace = self._gpu_trials.measure(settings, worklist, pool)
+            self._advisor.advise(options, worklist, pool)
+        pace = self._gpu_trials.measure(options, worklist, pool)
         if workload := describe_workload(worklist, pace):
             pool.fit_layout(workload)
         pool.layout = replace(pool.layout, step_plan=pace.plan if pace else StepPlan())
@@ -537,7 +534,7 @@ class RunSession(ExitStack):
         self._display.carry_over()
         show = partial(self._display.show_progress, cell_name=run.cell_name, total_images=n_shown)
         stop = run.early_stopping or self.stop
-        driver = Driver(run.request.settings, worklist, pool, show, self._locked.lock.check, stop)
+        driver = Driver(run.options, worklist, pool, show, self._locked.lock.check, stop)
         with freeze_existing_objects():
             driver.evaluate()
         reports = pool.job.closing_reports
@@ -594,6 +591,19 @@ class RunSession(ExitStack):
         if outcome.failure is None:
             save_cached_request(run.directory, run.cache_key, request)
         return outcome
+
+
+def _apply_facts(settings: Settings, work: Work, request: RunRequest) -> tuple[Work, RunRequest]:
+    """Return the work and the request for settings that hold the result of the label check.
+
+    The work is built again only if the check has found that the labels must be ignored.
+    """
+    from ...studies.base.statement import state_work
+
+    if settings["dataset"] != request.settings["dataset"]:
+        work = registry.build_work(work.kind.study, settings, model=work.model)
+    statement = request.statement and state_work(settings, work).format_text(is_brief=True)
+    return work, build_request(work, settings, request.images, statement)
 
 
 def _record_images(run: Run, data: Shards) -> None:

@@ -1,11 +1,15 @@
 """The types of the settings that control a run, and the environment of a worker process."""
 
-from collections.abc import Sequence
+import json
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypedDict
+from typing import TYPE_CHECKING, TypedDict
 
-from ...core.components.options import Settings, read_options
+from ...core.components.options import Settings
 from ...errors import UsageError
+
+if TYPE_CHECKING:
+    from ...models import Model
 
 DEFAULT_THREADS = 2
 """The threads of a worker if neither `cluster.threads` nor the size of the run chooses them."""
@@ -50,9 +54,14 @@ class LockOptions:
 
 @dataclass(frozen=True)
 class UntilOptions:
-    """The `until` settings that a run reads itself. Without a `method`, it does not stop early."""
+    """The `until` settings; see `conf/until/never.yaml`. Only a run with a `method` stops early."""
 
     method: str | None = None
+    against: str | None = None
+    objective: str = "insertion"
+    quantity: str = "auc_probability"
+    margin: float = 0.0
+    alpha: float = 0.05
     seed: int = 0
 
 
@@ -63,12 +72,28 @@ class ModelOptions:
     model: Settings = field(default_factory=dict)
     engine: EngineOptions = field(default_factory=EngineOptions)
     plugins: Sequence[str] = ()
-    masking: Settings | None = None
+
+    @property
+    def model_key(self) -> str:
+        """A text that is equal for two runs exactly if they can share a loaded model."""
+        return json.dumps([self.model, self.engine.precision, self.plugins], sort_keys=True)
+
+    def load_model(self, device: str) -> Model:
+        """Load the model from the values that `model_key` covers. This imports PyTorch."""
+        from ...studies.base.work import load_configured_model
+
+        engine = {"precision": self.engine.precision}
+        settings = {"model": self.model, "engine": engine, "plugins": self.plugins}
+        return load_configured_model(settings, device)
 
 
 @dataclass(frozen=True, kw_only=True)
 class RunOptions(ModelOptions):
-    """The settings that control a run of any study, as opposed to those of its components."""
+    """The settings that the driver and the workers of any study read.
+
+    `RunSession` parses them once for each run, and the workers receive the result. The fields from
+    `methods` on are the components that may be the user's code. A study may have none of them.
+    """
 
     out: str
     cluster: ClusterSettings
@@ -76,8 +101,14 @@ class RunOptions(ModelOptions):
     lock: LockOptions = field(default_factory=LockOptions)
     max_failed: float = 1.0
     retry: str = "none"
-    until: Settings | None = None
+    until: UntilOptions = field(default_factory=UntilOptions)
     step_file: str | None = None
+    methods: Mapping[str, Settings] = field(default_factory=dict)
+    metrics: Mapping[str, Settings] | None = None
+    players: Settings | None = None
+    masking: Settings | None = None
+    answer: Settings | None = None
+    curve_masking: Settings | None = None
 
     def __post_init__(self) -> None:
         for name in ("address", "cpu_actors") if self.is_in_process else ():
@@ -95,7 +126,7 @@ class RunOptions(ModelOptions):
     @property
     def stops_early(self) -> bool:
         """Whether a sequential test may end the run."""
-        return bool(read_options(UntilOptions, self.until or {}).method)
+        return bool(self.until.method)
 
     @property
     def uses_embedded_ray(self) -> bool:

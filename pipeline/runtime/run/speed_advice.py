@@ -2,7 +2,6 @@
 
 from typing import TYPE_CHECKING
 
-from ...core.components.options import Settings, read_options
 from ...core.system.error_messages import end_sentence
 from ...core.system.terminal import announce_if_slow
 from .errors import ClusterLostError, RunStoppedError
@@ -11,7 +10,6 @@ from .settings import ModelOptions
 from .stopping import StopSignal
 from .workers.first_worker import ask_first_worker
 from .workers.pool import WorkerPool, describe_worker_error
-from .workers.worker_cache import build_model_key
 
 if TYPE_CHECKING:
     from ...inference.game.precision_trial import PrecisionTrial
@@ -39,7 +37,7 @@ class SpeedAdvisor:
         self._has_named_saving = False
         self._tried_models: set[str] = set()
 
-    def advise(self, settings: Settings, worklist: Worklist, pool: WorkerPool) -> None:
+    def advise(self, options: ModelOptions, worklist: Worklist, pool: WorkerPool) -> None:
         """Print the advice for a run that has images to compute."""
         from ...inference.acceleration import supports_mixed_precision  # It imports PyTorch.
 
@@ -53,20 +51,21 @@ class SpeedAdvisor:
         if not self._has_named_saving and (saving := forecast.describe_saving()):
             self._has_named_saving = True
             print(saving, flush=True)
-        precision = read_options(ModelOptions, settings).engine.precision
+        precision = options.engine.precision
         could_be_mixed = precision == "fp32" and supports_mixed_precision(work.model)
         if could_be_mixed and n_forwards >= TRIAL_FORWARDS:
-            self._try_mixed_precision(work.kind.study, settings, pool)
+            self._try_mixed_precision(options.model_key, worklist, pool)
 
-    def _try_mixed_precision(self, study: str, settings: Settings, pool: WorkerPool) -> None:
+    def _try_mixed_precision(self, model_key: str, worklist: Worklist, pool: WorkerPool) -> None:
         """Print the result of a trial. A trial that fails does not end the run."""
-        if (model_key := build_model_key(settings)) in self._tried_models:
+        if model_key in self._tried_models:
             return
         self._tried_models.add(model_key)
+        study, settings = worklist.work.kind.study, dict(worklist.request.settings)
         try:
             with announce_if_slow("Waiting for a worker, which times mixed precision ..."):
                 trial = ask_first_worker(
-                    pool, self._stop, MAX_WAIT_S, "try_mixed_precision", study, dict(settings)
+                    pool, self._stop, MAX_WAIT_S, "try_mixed_precision", study, settings
                 )
         except ClusterLostError, RunStoppedError:
             raise

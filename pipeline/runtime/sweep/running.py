@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from ...core.components import build_component
+from ...core.components.options import read_options
 from ...core.storage import RowKind, RunDir, Storage
 from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import format_one_line
@@ -17,8 +18,8 @@ from ...studies.base import load_study
 from ..run.errors import ClusterLostError
 from ..run.outcome import Outcome
 from ..run.session import RunSession, SettingsRecorder
+from ..run.settings import ModelOptions
 from ..run.stopping import listen_for_stop
-from ..run.workers.worker_cache import build_model_key
 from .adaptive import Adaptive
 from .cell_records import CellRecord, save_cell_records
 from .definition import Combination, Sweep, format_options, get_group_name, list_corners
@@ -118,7 +119,7 @@ class _SweepRunner:
             listen_for_stop(settings) as stop,
             RunSession(self.study, stop, record=self.record, advises=True) as session,
         ):
-            session.lock_run_directory(settings)
+            session.lock_run_directory(settings["out"], settings["lock"]["wait_s"])
 
             def evaluate_cell(options: Mapping[str, str]) -> float | None:
                 """Run one trial, and return its value or None if it has failed."""
@@ -213,7 +214,8 @@ def _group_by_directory_and_model(cells: Sequence[Combination]) -> list[Combinat
     """Order a sweep's runs so that each directory is locked once and loads each model once."""
     groups: dict[tuple[str, str], list[Combination]] = {}
     for cell in cells:
-        groups.setdefault((cell.settings["out"], build_model_key(cell.settings)), []).append(cell)
+        model_key = read_options(ModelOptions, cell.settings).model_key
+        groups.setdefault((cell.settings["out"], model_key), []).append(cell)
     keys_by_directory = sorted(groups, key=lambda key: key[0])
     return [cell for key in keys_by_directory for cell in groups[key]]
 

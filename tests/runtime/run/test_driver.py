@@ -21,6 +21,7 @@ from pixel_quorum.inference.engine import Counters
 from pixel_quorum.runtime.run import driver as module
 from pixel_quorum.runtime.run.driver import Driver
 from pixel_quorum.runtime.run.schedule import ActorReport
+from pixel_quorum.runtime.run.settings import RunOptions
 from pixel_quorum.runtime.run.workers import actors
 from pixel_quorum.runtime.run.workers.placement import ActorGroup, ActorLayout
 from pixel_quorum.runtime.run.workers.pool import PoolActor, PoolJob
@@ -54,10 +55,10 @@ def make_driver(monkeypatch, tmp_path):
         worklist = scan_worklist(RunDir(str(tmp_path / "unused"), CURVES), work)
         worklist = replace(worklist, costs=WorkCosts(work))  # An image takes one forward pass.
         cluster = {"tries": 3, "image_deadline_s": 60, "grace_s": 5, "placement_timeout_s": 60}
-        settings = {"out": str(tmp_path / "run"), "cluster": cluster}
+        options = RunOptions(out=str(tmp_path / "run"), cluster=cluster)
         stop = SimpleNamespace(reason=None)
         pool = FakeActorPool(actors, shared_gpus)
-        driver = Driver(settings, worklist, pool, Mock(), Mock(), stop)  # type: ignore[arg-type]
+        driver = Driver(options, worklist, pool, Mock(), Mock(), stop)  # type: ignore[arg-type]
         driver._tick()
         if ready:
             for name in list(driver.pool.members):
@@ -396,7 +397,7 @@ def test_nothing_is_sealed_once_the_lock_is_lost(make_driver, monkeypatch):
     driver = make_driver(images=4)
     pool, health = driver.pool, Mock()
     monkeypatch.setattr(actors, "HealthMonitor", lambda: health)
-    pool.watch_cluster = actors.ActorPool({}, pool.layout).watch_cluster
+    pool.watch_cluster = actors.ActorPool(Mock(), pool.layout).watch_cluster
     driver.check_lock, driver._last_tick_at = Mock(side_effect=RunError("taken over")), 0.0
     with pytest.raises(RunError, match="taken over"):
         driver.evaluate()
@@ -441,8 +442,8 @@ def make_closing_pool(tmp_path, monkeypatch):
         pending.set_result(make_report(0, 1))
         closing.set_result(replace(make_report(2), **last))
         monkeypatch.setattr(actors.ray, "kill", Mock())
-        pool = actors.ActorPool({}, ActorLayout(groups=(), threads=1))
-        pool.job = PoolJob(RunDir(str(tmp_path), CURVES), {})
+        pool = actors.ActorPool(Mock(), ActorLayout(groups=(), threads=1))
+        pool.job = PoolJob(RunDir(str(tmp_path), CURVES), {}, Mock())
         member = PoolActor("a", Mock(), ActorGroup(actors=1, resources={}), 0.0, is_ready=True)
         member.pending_call = pending
         member.handle.close.remote().future.return_value = closing

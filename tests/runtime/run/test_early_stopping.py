@@ -17,6 +17,7 @@ from pixel_quorum.data.shards import Shards
 from pixel_quorum.errors import UsageError
 from pixel_quorum.jobs import run as main_job
 from pixel_quorum.runtime.run.early_stopping import EarlyStopping
+from pixel_quorum.runtime.run.settings import UntilOptions
 from tests.support.files import write_tar
 from tests.support.processes import run_job
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
@@ -57,8 +58,9 @@ def work(tmp_path_factory):
 
 def make_stopper(out, work, **overrides) -> EarlyStopping:
     stop = SimpleNamespace(reason=None)
-    settings = main_job.main.settings(["dataset=demo"]) | {"until": UNTIL_SETTINGS | overrides}
-    return EarlyStopping(RunDir(str(out), CURVES), request_all(work, settings), stop)
+    settings = main_job.main.settings(["dataset=demo"])
+    until = UntilOptions(**UNTIL_SETTINGS | overrides)
+    return EarlyStopping(RunDir(str(out), CURVES), request_all(work, settings), until, stop)
 
 
 def test_images_are_scheduled_in_random_order_of_sequential_test(tmp_path, work):

@@ -19,11 +19,11 @@ import re
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, replace
 from functools import cache
 from pathlib import Path
 
-from ....core.components.options import Settings, read_options
+from ....core.components.options import Settings
 from ....core.components.run_settings import select_row_settings
 from ....core.storage import Storage
 from ....core.system.reference_location import get_reference_location
@@ -31,7 +31,7 @@ from ....core.system.training_files import read_options_beside
 from ....data import build_dataset
 from ....studies.base.result import Result
 from ..request import RunRequest
-from ..settings import UntilOptions
+from ..settings import RunOptions
 
 logger = logging.getLogger(__name__)
 
@@ -52,41 +52,29 @@ NOT_A_PATH_PATTERN = re.compile(r"[^./\\:~]*")
 """Matches text without any character that is typical of a path or a URL."""
 
 
-@dataclass(frozen=True)
-class _Inputs:
-    """The settings that decide whether a run has a key, and which files the key covers."""
-
-    model: Settings
-    dataset: Settings
-    methods: Settings | None = None
-    metrics: Settings | None = None
-    until: UntilOptions = field(default_factory=UntilOptions)
-
-
-def compute_cache_key(study: str, settings: Settings) -> str | None:
+def compute_cache_key(study: str, settings: Settings, options: RunOptions) -> str | None:
     """Hash everything that determines the fingerprints of a run, without loading the model.
 
     Returns:
         The hash, or None if an input could change without changing the hash.
     """
-    named = read_options(_Inputs, settings)
-    if any(map(settings.get, UNCACHEABLE_SETTINGS)) or not _is_cacheable(named):
+    if any(map(settings.get, UNCACHEABLE_SETTINGS)) or not _is_cacheable(options):
         return None
     row_settings = select_row_settings(settings, keep=CHECKED_SETTINGS)
-    class_names = None if named.dataset.get("class_names") else build_dataset(settings).names()
+    class_names = None if options.dataset.get("class_names") else build_dataset(settings).names()
     inputs = [
         study,
         row_settings,
-        [list(named.methods or ()), list(named.metrics or ())],  # Their order counts.
+        [list(options.methods or ()), list(options.metrics or ())],  # Their order counts.
         class_names,
         *describe_installation(),
     ]
-    weights = Path(str(named.model.get("weights")))
+    weights = Path(str(options.model.get("weights")))
     if os.path.isfile(weights) and read_options_beside(weights):
         return None  # The options of the training, and the files that they name, shape the model.
     text = json.dumps(inputs, sort_keys=True, default=str)
     digest = hashlib.blake2b(text.encode(), digest_size=16)
-    for value in _iter_strings(_select_possible_paths(row_settings, named)):
+    for value in _iter_strings(_select_possible_paths(row_settings, options)):
         if os.path.isfile(value):
             with open(value, "rb") as file:
                 digest.update(hashlib.file_digest(file, "sha256").digest())
@@ -132,30 +120,30 @@ def save_cached_request(storage: Storage, cache_key: str | None, request: RunReq
         logger.debug("%s could not be written: %s", CACHE_FILE, error)
 
 
-def _is_cacheable(named: _Inputs) -> bool:
+def _is_cacheable(options: RunOptions) -> bool:
     """Return whether the run uses only features, models and datasets that the key can cover."""
     if get_reference_location():
         return False  # The model must be compared with the caller's before any row is reused.
     return (
-        not named.until.method
-        and named.model.get("_target_") in CACHEABLE_MODELS
-        and named.dataset.get("_target_") in CACHEABLE_DATASETS
-        and ARCHITECTURE_NAME_PATTERN.fullmatch(str(named.model.get("name"))) is not None
+        not options.until.method
+        and options.model.get("_target_") in CACHEABLE_MODELS
+        and options.dataset.get("_target_") in CACHEABLE_DATASETS
+        and ARCHITECTURE_NAME_PATTERN.fullmatch(str(options.model.get("name"))) is not None
     )
 
 
-def _select_possible_paths(row_settings: Settings, named: _Inputs) -> Settings:
+def _select_possible_paths(row_settings: Settings, options: RunOptions) -> Settings:
     """Return the settings that could name a file whose content matters to the fingerprints.
 
     The images are left out, because shard stamps cover them. So are weights from an installed
     package, which the package's version covers.
     """
-    weights = named.model.get("weights")
+    weights = options.model.get("weights")
     is_packaged = str(weights).startswith("package:")
     return {
         **row_settings,
-        "dataset": [named.dataset.get(name) for name in ("keys", "class_names", "labels")],
-        "model": {**named.model, "name": "", "weights": "" if is_packaged else weights},
+        "dataset": [options.dataset.get(name) for name in ("keys", "class_names", "labels")],
+        "model": {**options.model, "name": "", "weights": "" if is_packaged else weights},
     }
 
 

@@ -4,11 +4,10 @@ A version consists of the hash of the source, and of what the code has returned 
 """
 
 import copy
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from ....core.components.options import Settings, read_options
+from ....core.components.options import Settings
 from ....core.components.user_code.functions import iter_function_settings, save_functions
 from ....core.components.user_code.versions import find_code_versions, name_function
 from ....core.storage import RunDir
@@ -19,6 +18,7 @@ from ....studies.base import registry
 from ....studies.base.result import Result
 from ..errors import translate_write_errors
 from ..request import CodeTrial, RunRequest
+from ..settings import RunOptions
 
 if TYPE_CHECKING:
     from ....studies.base.work import Work
@@ -26,30 +26,22 @@ if TYPE_CHECKING:
     from .trials import Trials, TriedCode
 
 
-@dataclass(frozen=True)
-class _Components:
-    """The settings that may name the user's code."""
-
-    methods: Mapping[str, Settings] = field(default_factory=dict)
-    metrics: Mapping[str, Settings] | None = None
-    players: Settings | None = None
-    masking: Settings | None = None
-    answer: Settings | None = None
-    curve_masking: Settings | None = None
+COMPONENT_OPTIONS = ("methods", "metrics", "players", "masking", "answer", "curve_masking")
+"""The fields of `RunOptions` that may name the user's code."""
 
 
 class UserCode:
     """The user's code in one run. Create it before any of that code has run."""
 
-    def __init__(self, run: RunDir, settings: Settings, plugins: Sequence[str]):
+    def __init__(self, run: RunDir, options: RunOptions):
         self._run = run
-        self._plugins = plugins
-        components = read_options(_Components, settings)
-        self._code = find_code_versions(vars(components), plugins) if components.methods else {}
+        self._options = options
+        components = {name: getattr(options, name) for name in COMPONENT_OPTIONS}
+        self._code = find_code_versions(components, options.plugins) if options.methods else {}
         self._trials: Trials | None = None
         self._tried: list[TriedCode] = []
         self._has_undeclared_function = any(
-            node["code_version"] is None for _, node in iter_function_settings(settings)
+            node["code_version"] is None for _, node in iter_function_settings(components)
         )
 
     def needs_worker(self) -> bool:
@@ -81,7 +73,7 @@ class UserCode:
             lineage = registry.build_work(self._run.kind.study, unversioned, model=work.model)
         results = []
         for result in request.results:
-            version = self._describe(result, settings, lineage.fingerprints[result.key])
+            version = self._describe(result, lineage.fingerprints[result.key])
             if work.source_run:
                 _check_source_version(RunDir(work.source_run, work.kind), version)
             has_code = version.code or version.results
@@ -99,10 +91,14 @@ class UserCode:
         edited = {name: code.list_edited_files() for name, code in self._code.items()}
         return {name: files[0] for name, files in edited.items() if files}
 
-    def _describe(self, result: Result, settings: Settings, lineage: str) -> RowVersion:
-        own = read_options(_Components, result.select_settings(settings))
-        of_metric = (x for x in self._tried if x.subject.setting == f"metrics.{result.metric}")
-        method = own.methods.get(result.method)
+    def _describe(self, result: Result, lineage: str) -> RowVersion:
+        options = self._options
+        metrics = result.own_settings.get("metrics", options.metrics)
+        curve_masking = result.own_settings.get("curve_masking", options.curve_masking)
+        of_metric = (
+            code for code in self._tried if code.subject.setting == f"metrics.{result.metric}"
+        )
+        method = options.methods.get(result.method)
         of_order = (
             code
             for code in self._tried
@@ -111,14 +107,16 @@ class UserCode:
         return RowVersion(
             fingerprint=result.fingerprint,
             lineage=lineage,
-            order_code=self._list_versions(method, own.players, own.masking, own.answer),
-            metric_code=self._list_versions(own.metrics, own.curve_masking),
+            order_code=self._list_versions(
+                method, options.players, options.masking, options.answer
+            ),
+            metric_code=self._list_versions(metrics, curve_masking),
             order_results={subject.key: trial.revision for subject, trial in of_order},
             metric_results={subject.key: trial.revision for subject, trial in of_metric},
         )
 
-    def _list_versions(self, *components: Settings | None) -> dict[str, str]:
-        found = find_code_versions(list(components), self._plugins)
+    def _list_versions(self, *components: object) -> dict[str, str]:
+        found = find_code_versions(list(components), self._options.plugins)
         return {name: code.version for name, code in found.items()}
 
 

@@ -44,8 +44,8 @@ class ActorPool(WorkerPool):
         if self.has_sharing_failed:
             return
         layout = plan_actor_layout(
-            self.settings["cluster"],
-            model=self.settings["model"],
+            self.options.cluster,
+            model=self.options.model,
             workload=replace(workload, running_per_gpu=self.layout.workers_per_gpu),
             free_gpu_bytes=self.layout.free_gpu_bytes,
         )
@@ -72,7 +72,7 @@ class ActorPool(WorkerPool):
         actor_class = ray.remote(Worker).options(
             max_restarts=0, max_task_retries=0, max_concurrency=8, **options
         )
-        return actor_class.remote(dict(self.settings), self.layout.threads, os.getcwd(), variables)
+        return actor_class.remote(self.options, self.layout.threads, os.getcwd(), variables)
 
     def call_worker(self, handle: Any, method: str, *args: Any) -> Future:
         """Call a method of an actor, and send along the user's functions that settings name."""

@@ -12,11 +12,10 @@ from typing import Any
 
 import torch
 
-from ....core.components.options import Settings, read_options
 from ....core.system.allocation import count_usable_cores
 from ....core.system.devices import choose_device, describe_device
 from ....models import Model
-from ..settings import RunOptions
+from ..settings import ModelOptions, RunOptions
 from .placement import ActorGroup, ActorLayout, is_onnx_file
 from .pool import Answer, WorkerPool
 from .worker_core import WorkerCore, WorkerShare
@@ -39,8 +38,7 @@ class LocalPool(WorkerPool):
 
     can_replace_hung_workers = False  # An image may also be waiting at a breakpoint.
 
-    def __init__(self, settings: Settings, load_model: Callable[[Settings, str], Model]):
-        options = read_options(RunOptions, settings)
+    def __init__(self, options: RunOptions, load_model: Callable[[ModelOptions, str], Model]):
         self._device = choose_local_device(options)
         on_cpu = self._device == "cpu"
         layout = ActorLayout(
@@ -49,7 +47,7 @@ class LocalPool(WorkerPool):
             gpu_name="" if on_cpu else describe_device(self._device),
             is_in_process=True,
         )
-        super().__init__(settings, layout)
+        super().__init__(options, layout)
         self._load_model = load_model
 
     def wait_for_answer(self, timeout_s: float) -> Answer | None:
@@ -63,8 +61,8 @@ class LocalPool(WorkerPool):
     def _start_worker(self, group: ActorGroup) -> WorkerCore:
         if self.layout.threads != torch.get_num_threads():
             torch.set_num_threads(self.layout.threads)
-        model = self._load_model(self.settings, self._device)
-        return WorkerCore(model, self.settings, on_fatal_error=None)
+        model = self._load_model(self.options, self._device)
+        return WorkerCore(model, self.options.engine, on_fatal_error=None)
 
     def call_worker(self, handle: WorkerCore, method: str, *args: Any) -> Future:
         """Do what an actor does for a call during a run."""

@@ -20,6 +20,7 @@ from ....core.system.error_messages import format_one_line
 from ....errors import UsageError
 from ..errors import translate_write_errors
 from ..schedule import ActorReport, Image
+from ..settings import RunOptions
 from .placement import ActorGroup, ActorLayout
 from .workload import Workload
 
@@ -73,7 +74,8 @@ class PoolJob:
     """The run that a pool works on, with totals over all of its actors, alive or dead.
 
     Attributes:
-        settings: The complete settings, which are sent to each actor.
+        settings: The complete settings, from which each actor builds the work.
+        options: The values that the driver has parsed from these settings.
         rows: The number of rows that have become durable.
         failures: The number of those rows that failed, for each error message.
         ended_writers: The writers of the actors that were killed or have died.
@@ -82,6 +84,7 @@ class PoolJob:
 
     run: RunDir
     settings: Mapping[str, Any]
+    options: RunOptions
     counters: Counters = field(default_factory=Counters)
     rows: int = 0
     failures: Counter[str] = field(default_factory=Counter)
@@ -106,7 +109,7 @@ class WorkerPool(ABC):
     """The actors that hold one model. They can serve several runs, one after another.
 
     Attributes:
-        settings: The complete settings from which each actor loads the model.
+        options: The options of the run that has started the pool. They name its model.
         idle: The handle and group of each actor that waits for a run with the model loaded.
         members: The actors that work on the current run, by name.
         inbox: Receives each call that has finished.
@@ -117,7 +120,7 @@ class WorkerPool(ABC):
 
     can_replace_hung_workers: ClassVar[bool] = True
 
-    settings: Mapping[str, Any]
+    options: RunOptions
     layout: ActorLayout
     idle: list[tuple[Any, ActorGroup]] = field(default_factory=list)
     members: dict[str, PoolActor] = field(default_factory=dict)
@@ -182,7 +185,7 @@ class WorkerPool(ABC):
 
     def add_members(self, count: int, now: float) -> None:
         """Add actors to the current run, using idle actors before starting new ones."""
-        run = self.job.run
+        run, settings, options = self.job.run, self.job.settings, self.job.options
         with translate_write_errors(run.out), ThreadPoolExecutor(REGISTRATION_THREADS) as threads:
             names = list(threads.map(lambda _: register_writer(run), range(count)))
         for name in names:
@@ -191,7 +194,7 @@ class WorkerPool(ABC):
             handle, group = self.idle.pop(0)
             member = PoolActor(name, handle, group, now)
             self.members[name] = member
-            self.call_actor(member, "begin", run.kind.study, self.job.settings, name, self.layout)
+            self.call_actor(member, "begin", run.kind.study, settings, options, name, self.layout)
 
     def call_actor(self, member: PoolActor, method: str, *args: Any) -> Future:
         """Call a method of a worker. Its result comes from `wait_for_answer`."""

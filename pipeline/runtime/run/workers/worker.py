@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 import ray
 
-from ....core.components.options import Settings, read_options
+from ....core.components.options import Settings
 from ....core.components.user_code.debugging import skip_breakpoints
 from ....core.components.user_code.functions import admit_snapshots, iter_function_settings
 from ....core.system.command_caches import clear_command_caches
@@ -47,7 +47,7 @@ class Worker:
 
     def __init__(
         self,
-        settings: Settings,
+        options: RunOptions,
         threads: int,
         working_directory: str,
         variables: Mapping[str, str] | None = None,
@@ -63,12 +63,11 @@ class Worker:
 
         from ....core.system.devices import choose_device, describe_missing_gpu
         from ....data.listings import share_listings
-        from ....studies.base.work import load_configured_model
         from .worker_core import WorkerCore
 
         gc.freeze()  # Later collections skip the imported objects, so they do not stall the device.
         gc.enable()
-        _enter_working_directory(working_directory, read_options(RunOptions, settings).out)
+        _enter_working_directory(working_directory, options.out)
         device = choose_device() if has_gpu else "cpu"
         self.gpu_problem = describe_missing_gpu() if has_gpu and device == "cpu" else ""
         torch.set_num_threads(threads)
@@ -76,7 +75,7 @@ class Worker:
         self._lifetime.enter_context(share_listings())
         self._lifetime.enter_context(skip_breakpoints())
         give_sigterm_to_children()  # The user's code may build the network.
-        self.core = WorkerCore(load_configured_model(settings, device), settings, _exit_process)
+        self.core = WorkerCore(options.load_model(device), options.engine, _exit_process)
         self._start_s = time.monotonic() - started_at
 
     async def call_with_code(
@@ -109,7 +108,12 @@ class Worker:
         return self._output.take_lines()
 
     async def begin(
-        self, study: str, settings: Settings, writer_name: str, layout: ActorLayout
+        self,
+        study: str,
+        settings: Settings,
+        options: RunOptions,
+        writer_name: str,
+        layout: ActorLayout,
     ) -> tuple[int, str, str, str, int | None]:
         """Prepare for the images of a run. The driver makes no other call until this returns.
 
@@ -134,8 +138,7 @@ class Worker:
             of_gpu=min(1, context.get_assigned_resources().get("GPU", 1)),
             gpu="" if on_cpu else f"{node}/{ray.get_gpu_ids()[0]}",
         )
-        options = read_options(RunOptions, settings)
-        self.core.begin(study, settings, writer_name, layout, share)
+        self.core.begin(study, settings, options, writer_name, layout, share)
         if not self._output.is_enabled:
             clear_command_caches()  # The hidden output of the trials must not count as printed.
         self._output.is_enabled = bool(options.plugins) or any(iter_function_settings(settings))

@@ -1,13 +1,11 @@
 """Keep Ray and the actors that hold a model alive from one run to the next."""
 
-import json
 import sys
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
-from ....core.components.options import Settings, read_options
 from ..settings import ModelOptions, RunOptions
 
 if TYPE_CHECKING:
@@ -21,12 +19,6 @@ PLACEMENT_SETTINGS = (
 """The settings of `cluster` that decide which workers are started."""
 
 
-def build_model_key(settings: Settings) -> str:
-    """Return a text that is equal for two runs exactly if they can share a loaded model."""
-    options = read_options(ModelOptions, settings)
-    return json.dumps([options.model, options.engine.precision, options.plugins], sort_keys=True)
-
-
 class WorkerCache(ExitStack):
     """Starts Ray and an actor pool in the background, and reuses them while their settings stay.
 
@@ -34,7 +26,7 @@ class WorkerCache(ExitStack):
     driver's own model, with which a run without actors computes.
     """
 
-    def __init__(self, load_model: Callable[[Settings, str], Model]):
+    def __init__(self, load_model: Callable[[ModelOptions, str], Model]):
         super().__init__()
         self._load_model = load_model
         self._ray_stack = self.enter_context(ExitStack())
@@ -45,50 +37,48 @@ class WorkerCache(ExitStack):
         # An embedded Ray ends with the thread that started it, so that thread must stay alive.
         self._starter = ThreadPoolExecutor(1, "start")
 
-    def start(self, settings: Settings) -> Future[WorkerPool]:
+    def start(self, options: RunOptions) -> Future[WorkerPool]:
         """Start a pool for a run's model without waiting, unless there already is such a pool.
 
         Actors with another model or other settings are killed first. The future is done once Ray
         is connected and the first actor is requested.
         """
-        options = read_options(RunOptions, settings)
         placement = [options.cluster.get(name) for name in PLACEMENT_SETTINGS]
-        pool_key = build_model_key(settings), placement, options.engine.tokens_per_batch
+        pool_key = options.model_key, placement, options.engine.tokens_per_batch
         if self._pool is None or self._pool_key != pool_key:
             self._pool_stack.close()
             if options.is_in_process:
                 from .local_pool import LocalPool
 
                 self._pool = Future()
-                self._pool.set_result(LocalPool(settings, self._load_model))
+                self._pool.set_result(LocalPool(options, self._load_model))
             else:
-                self._pool = self._starter.submit(self._create_pool, settings)
+                self._pool = self._starter.submit(self._create_pool, options)
             self._pool_stack.callback(_kill_pool, self._pool)
             self._pool_key = pool_key
         return self._pool
 
-    def wait_for_pool(self, settings: Settings) -> WorkerPool:
+    def wait_for_pool(self, options: RunOptions) -> WorkerPool:
         """Return the pool for a run once Ray is connected.
 
         An embedded Ray that failed to start is tried once more. `UsageError` is raised if Ray
         cannot be started or joined.
         """
-        is_embedded = read_options(RunOptions, settings).uses_embedded_ray
-        pool = self.start(settings)
+        is_embedded = options.uses_embedded_ray
+        pool = self.start(options)
         if not pool.done():
             message = "Starting the workers ..." if is_embedded else "Joining the Ray cluster ..."
             print(message, file=sys.stderr, flush=True)
         if is_embedded and pool.exception():
             # Ray may have timed out only because the driver was loading the model at the same time.
             self._pool = None
-            pool = self.start(settings)
+            pool = self.start(options)
         return pool.result()
 
-    def _create_pool(self, settings: Settings) -> WorkerPool:
+    def _create_pool(self, options: RunOptions) -> WorkerPool:
         """Connect to Ray if necessary, and create a pool whose first actor loads the model."""
         from .cluster import connect_to_ray
 
-        options = read_options(RunOptions, settings)
         if self._connected_to != [options.cluster["address"]]:
             self._ray_stack.close()
             self._connected_to = []
@@ -98,7 +88,7 @@ class WorkerCache(ExitStack):
         from .actors import ActorPool
         from .placement import plan_actor_layout
 
-        pool = ActorPool(settings, plan_actor_layout(options.cluster, model=options.model))
+        pool = ActorPool(options, plan_actor_layout(options.cluster, model=options.model))
         pool.provide_idle_actors(1)
         return pool
 

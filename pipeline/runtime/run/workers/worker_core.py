@@ -7,7 +7,7 @@ from typing import Any
 
 import torch
 
-from ....core.components.options import Settings, read_options
+from ....core.components.options import Settings
 from ....core.storage import RunDir, Writer
 from ....core.system.devices import read_busy_fraction, release_cached_memory
 from ....core.system.torch_state import set_float32_precision
@@ -20,7 +20,7 @@ from ....preflight.mixed_precision import check_precision, try_mixed_precision
 from ....studies.base.registry import build_checks, build_costs
 from ....studies.base.work import build_provenance
 from ..schedule import ActorReport
-from ..settings import RunOptions
+from ..settings import EngineOptions, RunOptions
 from ..user_code.examiner import Examiner
 from ..user_code.trial_calls import TrialCalls
 from .gpu_usage import BusyMeter
@@ -60,12 +60,11 @@ class WorkerCore:
     def __init__(
         self,
         model: Model,
-        settings: Settings,
+        engine_options: EngineOptions,
         on_fatal_error: Callable[[BaseException], None] | None,
     ):
-        options = read_options(RunOptions, settings)
         self.model = pack_weights(model)
-        self.engine = Engine(self.model, tokens_per_batch=options.engine.tokens_per_batch)
+        self.engine = Engine(self.model, tokens_per_batch=engine_options.tokens_per_batch)
         self.is_running = False
         self.calls = TrialCalls()
         self.trial_warnings: list[str] = []
@@ -99,12 +98,12 @@ class WorkerCore:
         self,
         study: str,
         settings: Settings,
+        options: RunOptions,
         writer_name: str,
         layout: ActorLayout,
         share: WorkerShare,
     ) -> None:
         """Start the `pipeline` of a run, which stages its rows under a registered writer's name."""
-        options = read_options(RunOptions, settings)
         on_cpu = self.model.device.type == "cpu"
         examiner = self._open_examiner(study, settings)
         work = examiner.work

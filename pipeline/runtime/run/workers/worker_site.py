@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
-from ....core.components.options import Settings, read_options
+from ....core.components.options import Settings
 from ....core.components.user_code.debugging import DEBUGGING_HINT
 from ....core.components.user_code.functions import save_functions
 from ....core.storage import Storage
@@ -34,6 +34,7 @@ class WorkerSite:
 
     study: str
     settings: Settings
+    options: RunOptions
     wait_for_pool: Callable[[], WorkerPool]
     stop: StopSignal
 
@@ -41,7 +42,7 @@ class WorkerSite:
         """Return the reply. An actor that dies is replaced, up to `cluster.tries` times."""
         pool, failure = self._pool, RunError()
         with pool.watch_cluster() as check_cluster:
-            for attempt in range(self._options.cluster["tries"]):
+            for attempt in range(self.options.cluster["tries"]):
                 try:
                     # After a failure, several actors start, because one GPU may be the cause.
                     handle = self._wait_for_actor(1 + attempt, check_cluster)
@@ -59,13 +60,9 @@ class WorkerSite:
         raise failure
 
     @cached_property
-    def _options(self) -> RunOptions:
-        return read_options(RunOptions, self.settings)
-
-    @cached_property
     def _pool(self) -> WorkerPool:
-        with translate_write_errors(self._options.out):
-            save_functions(self.settings, Storage(self._options.out))
+        with translate_write_errors(self.options.out):
+            save_functions(self.settings, Storage(self.options.out))
         pool = self.wait_for_pool()
         self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
         return pool
@@ -87,7 +84,7 @@ class WorkerSite:
                 check_cluster()
                 self.stop.raise_before_work()
                 waited_s = clock.read() - started_at
-                if waited_s > self._options.cluster["placement_timeout_s"]:
+                if waited_s > self.options.cluster["placement_timeout_s"]:
                     raise build_placement_error(pool.layout, waited_s)
 
     def _ask_actor[Reply](
@@ -98,7 +95,7 @@ class WorkerSite:
         check_cluster: Callable[[], object],
     ) -> Reply:
         """Wait for the reply, and show what the code prints meanwhile."""
-        pool, limit_s = self._pool, self._options.cluster["image_deadline_s"]
+        pool, limit_s = self._pool, self.options.cluster["image_deadline_s"]
         clock = RunningClock()
         deadline = clock.read() + MAX_CALLS * limit_s
         call = pool.call_worker(handle, "examine", self.study, dict(self.settings), question)

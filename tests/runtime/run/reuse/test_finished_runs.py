@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 from PIL import Image
 
+from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.storage import Storage
 from pixel_quorum.data.shards import Shards
 from pixel_quorum.jobs import run as main_job
@@ -12,6 +13,7 @@ from pixel_quorum.runtime.run.request import RunRequest
 from pixel_quorum.runtime.run.reuse import fingerprint_cache
 from pixel_quorum.runtime.run.reuse.stamps import ShardStamps
 from pixel_quorum.runtime.run.session import RunSession
+from pixel_quorum.runtime.run.settings import RunOptions
 from pixel_quorum.runtime.run.stopping import StopSignal
 from pixel_quorum.studies.base.result import Result
 from tests.support.files import encode, write_tar
@@ -37,6 +39,11 @@ def make_rows(*keys, **overrides) -> list[dict]:
     ]
 
 
+def compute_key(settings) -> str | None:
+    options = read_options(RunOptions, settings)
+    return fingerprint_cache.compute_cache_key("curves", settings, options)
+
+
 @pytest.fixture
 def make_settings(tmp_path, monkeypatch):
     """Store a finished run, and return a function that composes its settings with overrides."""
@@ -51,9 +58,7 @@ def make_settings(tmp_path, monkeypatch):
         return main_job.main.settings([*required, *overrides])
 
     defaults = settings()
-    fingerprint_cache.save_cached_request(
-        run, fingerprint_cache.compute_cache_key("curves", defaults), REQUEST
-    )
+    fingerprint_cache.save_cached_request(run, compute_key(defaults), REQUEST)
     return settings
 
 
@@ -119,11 +124,11 @@ def test_cache_key_depends_on_content_of_weights(make_settings, tmp_path):
     weights = tmp_path / "mine.pth"
     settings = make_settings("model=timm", "model.name=resnet18", f"model.weights={weights}")
     weights.write_bytes(b"one")
-    first = fingerprint_cache.compute_cache_key("curves", settings)
+    first = compute_key(settings)
     weights.write_bytes(b"two")
-    assert first != fingerprint_cache.compute_cache_key("curves", settings)
+    assert first != compute_key(settings)
     weights.write_bytes(b"one")
-    assert first == fingerprint_cache.compute_cache_key("curves", settings)
+    assert first == compute_key(settings)
 
 
 @pytest.mark.parametrize(
@@ -138,7 +143,7 @@ def test_cache_key_depends_on_content_of_weights(make_settings, tmp_path):
     ],
 )
 def test_inputs_that_can_change_unnoticed_have_no_cache_key(make_settings, overrides):
-    assert fingerprint_cache.compute_cache_key("curves", make_settings(*overrides)) is None
+    assert compute_key(make_settings(*overrides)) is None
 
 
 def test_damaged_cache_file_is_ignored_and_replaced(tmp_path):

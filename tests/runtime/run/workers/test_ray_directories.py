@@ -6,6 +6,7 @@ from unittest.mock import MagicMock, Mock
 import pytest
 
 from pixel_quorum.errors import UsageError
+from pixel_quorum.runtime.run.settings import RunOptions
 from pixel_quorum.runtime.run.workers import embedded_ray, worker
 
 
@@ -33,8 +34,8 @@ def test_temporary_directory_unusable_for_sockets_is_replaced(monkeypatch):
     assert embedded_ray.MAX_TEMP_DIR_LENGTH + len(socket_suffix) <= 107
 
 
-def make_worker_settings(out: str) -> dict:
-    return {"out": out, "engine": {}, "cluster": {}}
+def make_options(out: str) -> RunOptions:
+    return RunOptions(out=out, cluster={})
 
 
 def test_workers_use_working_directory_of_driver(monkeypatch, tmp_path):
@@ -48,11 +49,11 @@ def test_workers_use_working_directory_of_driver(monkeypatch, tmp_path):
         "pixel_quorum.studies.base.work.load_configured_model", Mock(side_effect=StopIteration)
     )
     with pytest.raises(StopIteration):
-        worker.Worker(make_worker_settings("run"), 1, str(tmp_path))
+        worker.Worker(make_options("run"), 1, str(tmp_path))
     assert os.getcwd() == str(tmp_path)
     with pytest.raises(StopIteration):
-        worker.Worker(make_worker_settings("s3://bucket/run"), 1, "/not/here")
+        worker.Worker(make_options("s3://bucket/run"), 1, "/not/here")
     with pytest.raises(
         UsageError, match=r"^out=run: .* /not/here, which does not exist .* absolute"
     ):
-        worker.Worker(make_worker_settings("run"), 1, "/not/here")
+        worker.Worker(make_options("run"), 1, "/not/here")

@@ -11,6 +11,7 @@ from pixel_quorum.attribution.scores.target import Target
 from pixel_quorum.attribution.searches.greedy import Greedy
 from pixel_quorum.core.counters import Counters
 from pixel_quorum.runtime.run.schedule import ActorReport
+from pixel_quorum.runtime.run.settings import RunOptions
 from pixel_quorum.runtime.run.workers import actors, placement
 from pixel_quorum.runtime.run.workers.gpu_usage import describe_gpu_usage
 from pixel_quorum.runtime.run.workers.pace import Pace, StepPlan
@@ -20,6 +21,7 @@ from tests.support.one_image import build_curves_work
 
 GB = 2**30
 CLUSTER = dict.fromkeys(["address", "actors", "threads", "gpus_per_actor"]) | {"cpu_actors": 0}
+OPTIONS = RunOptions(out="run", cluster=CLUSTER)
 PACE = Pace(
     plan=StepPlan(),
     device_s=10e-6,
@@ -110,7 +112,7 @@ def test_a_gpu_gets_more_workers_the_faster_it_is_beside_its_host(device_us, n_i
 def test_a_lighter_cell_of_a_sweep_keeps_the_running_workers(monkeypatch):
     monkeypatch.setattr("ray.cluster_resources", lambda: GPU_NODE)
     monkeypatch.setattr("ray.nodes", list)
-    pool = actors.ActorPool({"cluster": CLUSTER, "model": {}}, plan(GPU_NODE, LARGE))
+    pool = actors.ActorPool(OPTIONS, plan(GPU_NODE, LARGE))
     pool.fit_layout(with_pace(device_s=1.0))
     assert pool.layout.groups[0].actors == 16
     pool.fit_layout(replace(LARGE, can_share_gpu=False))
@@ -137,7 +139,7 @@ def test_the_first_worker_is_kept_if_it_fits_the_final_layout(node, is_kept, mon
     killed = []
     monkeypatch.setattr(actors.ray, "kill", killed.append)
     first, final = plan(node, None), plan(node, LARGE)
-    pool = actors.ActorPool({}, first, idle=[("worker", first.groups[0])])
+    pool = actors.ActorPool(OPTIONS, first, idle=[("worker", first.groups[0])])
     pool.change_layout(final)
     assert (pool.idle, killed) == (
         ([("worker", final.groups[0])], []) if is_kept else ([], ["worker"])
@@ -154,7 +156,7 @@ def test_workers_divide_the_memory_that_was_free_before_they_started(monkeypatch
     monkeypatch.setattr("torch.cuda.device_memory_used", used.__getitem__)
     monkeypatch.setattr("ray.cluster_resources", lambda: node)
     monkeypatch.setattr("ray.nodes", list)
-    pool = actors.ActorPool({"cluster": CLUSTER, "model": {}}, plan(node, None))
+    pool = actors.ActorPool(OPTIONS, plan(node, None))
     used[1] += 3 * GB
     pool.fit_layout(LARGE)
     assert (pool.layout.groups[0].actors, pool.layout.free_gpu_bytes) == (16, 4 * GB)
