@@ -14,6 +14,11 @@ points of that curve:
 
 For comparison, it gives the largest bias of the mean of the interpolated curves, and the largest
 error of the plain mean of each point in the median draw.
+
+The manual's table has 400 draws of 500 images and 40 draws of 50,000 from this run:
+
+    pixel-quorum run /data/imagenet-val model=mobilenetv3_small_100 'methods=[gradcam]' \\
+        'metrics=[regions,rise]' out=runs/whole
 """
 
 import argparse

@@ -5,6 +5,12 @@
 The images of a run stand for all images. For each pair of methods and each curve, the differences
 are shifted to a known mean. A random pilot gives the size, and a second sample of that size is
 tested as the report would test it.
+
+The manual's figures are from this run:
+
+    pixel-quorum run /data/imagenet-val dataset.limit=502 model=mobilenetv3_small_100 \\
+        players.grid=5 label_check=skip 'model.preprocessing.input_size=[3,96,96]' \\
+        'methods=[gradcam,layercam,saliency]' 'metrics=[regions]' out=runs/whole
 """
 
 import argparse

@@ -10,6 +10,10 @@ image, with 95% intervals. The program resumes, and times only the rows that it 
 The time is that of the computation, without loading and checking the model. On a CPU, it is the
 CPU time of one thread. `--fp16` gives a CPU the format of a GPU, which is slow without instructions
 for it. `--no-rescoring` leaves out the third run.
+
+The manual's table is from two commands for each model, one with `'metrics=[regions]'` and one with
+`'metrics=[imputed]' curve_points=8`. Both precisions use the same points of the imputed curves. The
+images had 224 x 224 pixels. ResNet-18 used the masking `zero`, and ViT-T/16 used `token_drop`.
 """
 
 import argparse

@@ -6,6 +6,14 @@ The images of a result stand for all images, so their mean is the true mean. The
 the percentage of samples whose 95% interval covers it. For the second table, one of two methods is
 shifted until both have the same mean, so that every winner is false. Each line has the range over
 the methods, or over their pairs.
+
+The manual's table is from `runs/whole` and `runs/imputed` of these commands:
+
+    pixel-quorum run -m /data/imagenet-val dataset.limit=150 model=mobilenetv3_small_100,resnet18 \\
+        players.grid=5 'model.preprocessing.input_size=[3,112,112]' label_check=skip \\
+        'methods=[gradcam,random_0,moxi_minus]' 'metrics=[regions]' out=runs/whole
+    pixel-quorum run /data/imagenet-val dataset.limit=60 model=mobilenetv3_small_100 \\
+        'methods=[moxi_robust,gradcam]' 'metrics=[imputed]' out=runs/imputed
 """
 
 import argparse

@@ -7,6 +7,8 @@ Arguments without dashes are those of `pixel-quorum run`. maps.py and tailored.p
 copy succeeds if any of its values differs from that of the map it copies. Any other map succeeds if
 it is marked as the best, and a blind map also if it beats the controls on the mosaic. Repeating the
 command computes only the rows of new or edited maps.
+
+The manual's table leaves out the searches, so that a cheat has fewer rivals.
 """
 
 import argparse

@@ -5,6 +5,8 @@
 The folder holds `images/`, with 50 photographs of 224 x 224 pixels for each of ten classes, and
 `boxes.csv`. The first ten photographs of each class are checked, with three methods on 4 x 4
 patches. The second verdict of each checkpoint ignores the labels. Repeat the command to resume.
+
+The manual's figures are for inputs of 128 pixels.
 """
 
 import argparse

@@ -13,6 +13,9 @@ A pair holds if the fresh coalitions give it the same sign, at 1% one-sided. The
 `banzhaf_pairs` include its tests. The rivals' LightGBM proxy was tuned once on other images,
 instead of by a search for each image. The manual's games ran at 112 pixels in bf16, whose error was
 at most 0.3% of their variance on four other images. `exact` ran on one image for each model.
+
+For the manual's figures, `--model` is a JSON file of settings. rivals.py fits shapiq's estimators
+to the same coalitions that `banzhaf_pairs` has used.
 """
 
 from pathlib import Path

@@ -4,6 +4,9 @@
 
 A missing repository is named with its address. Models and finished verdicts are kept in the second
 folder, and an interrupted audit continues. Delete `<data set>/verdicts.json` to audit again.
+
+Unlike this command, some of the manual's audits of PlantVillage, PACS and BAR tested no concepts
+and skipped most cues, and no audit of PACS located objects.
 """
 
 from pathlib import Path

@@ -10,6 +10,9 @@ The test under an unused fill is harder for donors, because other donors differ 
 differs from `zero`. For comparison, the released ResNet-50 has evidence for all of 20 images of
 Imagenette, with a median of 5 patches. Twelve of these sets hold under blur
 (`masking@second_masking=blur engine.ranking=fp32`), and none of 8 wrong classes has evidence.
+
+Unlike the donors of an audit, those of the manual's table came from a class-balanced sample of 64
+images.
 """
 
 import argparse

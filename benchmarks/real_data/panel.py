@@ -12,6 +12,9 @@ so a repetition only applies the present rules.
 the mark are pasted. The separate images of the bones, of COVID and of the published malaria share
 the flaws of the audited images. The steel is split by file number, because the audit blocked a
 random split for its overlapping crops.
+
+A sound model was trained on other subjects, and each of its classes has a recall of at least 85% on
+the separate images.
 """
 
 import argparse

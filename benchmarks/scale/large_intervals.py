@@ -9,6 +9,9 @@ put one of two equally good methods, behind a third, ahead with a probability ab
 
 `--data` instead explains just enough different crops with the tiny network of `large_run`, and
 compares each interval from moments with a plain bootstrap of the stored rows.
+
+The manual's figures are from 2,000 data sets for each of six kinds of values. A data set has 2,000
+images or 2,500 clusters.
 """
 
 import argparse

@@ -4,6 +4,8 @@
 
 Both sides run in turns in this warm process, and score the edited function over 49 patches.
 Grad-CAM's rows are already stored. The report and offline W&B are on, as by default.
+
+For the manual's time of the plain loop, glibc's allocator was set to keep freed memory.
 """
 
 import argparse

@@ -6,6 +6,8 @@ Both sides take turns on one thread, and score the same Grad-CAM heatmaps by ins
 The peer's imputer is an exact sparse solver. Neither side adds noise, so their AUCs should be
 equal. The peer's networks have folded batch norms and the channels-last format. Its imputed images
 do not depend on the network, so they are computed once, and their time counts for each network.
+
+The times leave out the start and the heatmaps.
 """
 
 import argparse

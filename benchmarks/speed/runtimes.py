@@ -6,6 +6,8 @@
 The figures are CPU milliseconds for each image, as the best of --rounds turns. The images are
 noise, so a worker can share nothing between them. --int8 includes OpenVINO if it is installed,
 which runs the same files as ONNX Runtime.
+
+The manual's table has the best of four or eight turns.
 """
 
 import argparse

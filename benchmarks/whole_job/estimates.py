@@ -13,6 +13,9 @@ The four processes run at the same time with one thread each, so that any load a
 and their CPU seconds are compared. Ours is `pixel-quorum run` without Ray, with its start, its
 checks, the report and offline W&B. The peer gets only enough images for about half of our passes,
 and its time after the start is scaled to our number of images.
+
+The manual's bias and widening are from the whole curves of 502 images for Grad-CAM, and of 60
+images for input x gradient.
 """
 
 import argparse
