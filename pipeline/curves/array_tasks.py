@@ -18,6 +18,7 @@ from ..core.components.options import Settings, read_options
 from ..core.storage import RunDir, Storage
 from ..core.storage.rewrite import discard_rows
 from ..core.storage.scope import load_last_scope, was_joined_last
+from ..core.storage.task_directories import TASKS_FOLDER, locate_task
 from ..data import build_dataset
 from ..errors import RunError, UsageError
 from ..runtime.run.reuse.lock import Lock
@@ -25,8 +26,6 @@ from ..runtime.run.settings import RunOptions
 from .joining import JoinResult, join_runs
 from .joining.records import KeysByShard
 from .rows import CURVES
-
-TASKS_FOLDER = "tasks"
 
 
 @dataclass(frozen=True)
@@ -105,7 +104,7 @@ class TaskArray:
                     storage.fs.rmdir(storage.path(TASKS_FOLDER))
 
     def _locate_task(self, task: int, out: str) -> str:
-        return Storage(out).location(TASKS_FOLDER, self.name, f"{task}-of-{self.n_tasks}")
+        return locate_task(out, self.name, task, self.n_tasks)
 
 
 def _copy_rows(

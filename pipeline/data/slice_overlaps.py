@@ -14,6 +14,7 @@ from ..core.storage import RunDir, Storage
 from ..core.storage.directory import READ_THREADS
 from ..core.storage.gaps import count_shared_images, explain_overlap
 from ..core.storage.requests import WHOLE, RequestedResult, load_requests
+from ..core.storage.task_directories import is_task_directory
 from ..core.system.command_caches import cache_for_command
 from ..core.system.counts import format_count
 from ..errors import UsageError
@@ -24,8 +25,12 @@ logger = logging.getLogger(__name__)
 _RECORDED_SLICE = re.compile(rb"(?m)^ +slice: '?\d+/\d+")
 
 
-def warn_of_overlapping_slices(run: RunDir, request: RequestedResult) -> None:
-    """Warn of each directory beside `run` in which another slice has some of a request's images."""
+def check_overlapping_slices(run: RunDir, request: RequestedResult) -> None:
+    """Refuse a new slice that shares images with another slice in a directory beside `run`.
+
+    A slice that `run` has requested before only gets a warning, because two outdated slices can be
+    renewed only one after the other. So does a task of an array, whose join counts an image once.
+    """
     if request.part == WHOLE:
         return
     for out, other in _list_neighbouring_slices(run):
@@ -33,12 +38,33 @@ def warn_of_overlapping_slices(run: RunDir, request: RequestedResult) -> None:
             continue
         if n_shared := count_shared_images(request, other):
             directories = (run, Storage(out))
-            is_earlier = any(has_earlier_sample(own, request.selection) for own in directories)
+            is_earlier = any(has_earlier_sample(place, request.selection) for place in directories)
             cause, advice = explain_overlap(is_earlier=is_earlier)
-            logger.warning(
-                "dataset.slice=%s shares %s with the slice %s in %s, because %s.%s",
-                *(request.part, format_count(n_shared, "images"), other.part, out, cause, advice),
+            overlap = (
+                f"dataset.slice={request.part} shares {format_count(n_shared, 'images')} with the "
+                f"slice {other.part} in {out}, because {cause}."
             )
+            if _was_requested(run, request) or is_task_directory(run.location()):
+                logger.warning("%s%s", overlap, advice)
+                continue
+            remedy = (
+                f"Compute the slice {other.part} again in a new directory, and move {out} into "
+                "another folder."
+                if is_earlier
+                else f"Repeat the command of {out} first."
+            )
+            raise UsageError(
+                f"{overlap} {remedy} If the two runs need not be disjoint, choose an out in "
+                "another folder instead."
+            )
+
+
+def _was_requested(run: RunDir, request: RequestedResult) -> bool:
+    """Check whether an earlier command has requested the same slice of a selection in `run`."""
+    return any(
+        (earlier.selection, earlier.part) == (request.selection, request.part)
+        for earlier in load_requests(run)
+    )
 
 
 def _list_neighbouring_slices(run: RunDir) -> list[tuple[str, RequestedResult]]:

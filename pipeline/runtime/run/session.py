@@ -15,7 +15,7 @@ from ...data import build_dataset
 from ...data.earlier_samples import save_earlier_samples
 from ...data.rings import stamp_split
 from ...data.shards import Shards
-from ...data.slice_overlaps import warn_of_overlapping_slices
+from ...data.slice_overlaps import check_overlapping_slices
 from ...data.stored_images import record_images
 from ...studies.base import registry
 from .driver_model import DriverModel
@@ -477,6 +477,8 @@ class RunSession(ExitStack):
     def _record(self, run: Run, data: Shards) -> Run:
         """Record a run's request in the locked directory, and say what the run assumes."""
         request, study = run.request, run.study
+        if not study.chooses_slices and run.directory.out not in study.requests_by_out:
+            check_overlapping_slices(run.directory, request.requested[0])
         self._locked.record_request(run.directory, request, study.record)
         study.requests_by_out.setdefault(run.directory.out, []).append(request)
         if request.statement:
@@ -489,8 +491,6 @@ class RunSession(ExitStack):
         if run.early_stopping and len(request.scope.entries) > 1:
             _log(f"Early stopping decides by the metric {run.early_stopping.metric}.")
         record_removed_shards(run.directory, data, run.options.dataset)
-        if not study.chooses_slices and len(study.requests_by_out[run.directory.out]) == 1:
-            warn_of_overlapping_slices(run.directory, request.requested[0])
         return run
 
     def _start_workers(self, run: Run, worklist: Worklist) -> WorkerPool:

@@ -14,6 +14,7 @@ from pixel_quorum.core.storage.requests import SAMPLES_FILE
 from pixel_quorum.core.storage.selections import Selection
 from pixel_quorum.curves.joining import join_runs
 from pixel_quorum.curves.rows import CURVES
+from pixel_quorum.errors import UsageError
 from tests.curves.joining.runs import BOTH, OURS, read_rows, run, run_slices, save_image
 
 pytestmark = pytest.mark.thorough
@@ -75,15 +76,15 @@ def test_slices_that_shifted_between_two_joins_stay_marked():
     run("part-0", "dataset.slice=0/2")
     join_runs("all", ["part-0"])
     save_image("photos/00.png", 10)
-    run("part-1", "dataset.slice=1/2")
+    run("later/part-1", "dataset.slice=1/2")
     run("unrelated", OURS)
-    for source in ("part-1", "unrelated"):
+    for source in ("later/part-1", "unrelated"):
         join_runs("all", [source])
         assert "images were added or removed" in read_gaps("all")
     run(shutil.copytree("all", "completed"))
     assert not read_gaps("completed")
-    run("retry", "dataset.slice=0/2")
-    assert not join_runs("all", ["retry"]).gaps
+    run("later/retry", "dataset.slice=0/2")
+    assert not join_runs("all", ["later/retry"]).gaps
 
 
 @pytest.mark.parametrize(
@@ -118,26 +119,44 @@ def test_a_slice_that_is_repeated_under_the_right_name_completes_the_join():
     assert len(read_rows("part-1")) == n_source_rows
 
 
-def test_the_slice_of_an_earlier_release_is_named_as_the_cause_of_an_overlap(caplog):
+def test_the_slice_of_an_earlier_release_is_named_as_the_cause_of_an_overlap():
     sample = ("dataset.limit=6", "dataset.name=photos")
-    run("new", *sample, "dataset.slice=1/2")
-    shard = pq.read_table("new/results")["shard"][0].as_py()
+    run("elsewhere/new", *sample, "dataset.slice=1/2")
+    shard = pq.read_table("elsewhere/new/results")["shard"][0].as_py()
     images = [[shard, path.stem] for path in sorted(Path("photos").iterdir())[::2]]
     earlier = [vars(Selection(name="photos", limit=6, seed=0)), "0/2", images]
     Path("old/scope").mkdir(parents=True)
     Storage("old").write(f"old/{SAMPLES_FILE}", json.dumps({"requests": [earlier]}).encode())
     run("old", *sample, "dataset.slice=0/2")
-    assert re.search(r"0/2 shares \d images? with the slice 1/2 in .*new, .* 0\.6", caplog.text)
-    assert "drawn by version 0.6" in join_runs("all", ["old", "new"]).gaps[0]
-    shutil.rmtree("old")
-    caplog.clear()
+    with pytest.raises(
+        UsageError, match=r"1/2 shares \d images? with the slice 0/2 .*old, .* 0\.6"
+    ):
+        run("new", *sample, "dataset.slice=1/2")
+    assert "drawn by version 0.6" in join_runs("all", ["old", "elsewhere/new"]).gaps[0]
+    shutil.move("old", "elsewhere")
     run("again", *sample, "dataset.slice=0/2")
-    assert "shares" not in caplog.text and not join_runs("all", ["again"]).gaps
+    run("new", *sample, "dataset.slice=1/2")
+    assert not join_runs("both", ["again", "new"]).gaps
 
 
-def test_slices_of_two_divisions_are_compared(caplog):
+def test_a_new_slice_is_refused_until_an_overlapping_slice_of_another_division_is_renewed():
     run("half", "dataset.slice=0/2")
     save_image("photos/00.png", 10)
+    for _ in range(2):
+        with pytest.raises(UsageError, match=r"1/4 shares .* because images were added or removed"):
+            run("quarter", "dataset.slice=1/4")
+    assert not read_rows("quarter")
+    run("elsewhere/quarter", "dataset.slice=1/4")
+    gaps = join_runs("all", ["half", "elsewhere/quarter"]).gaps
+    assert "images were added or removed" in " ".join(gaps)
+    run("half", "dataset.slice=0/2")
     run("quarter", "dataset.slice=1/4")
-    assert re.search(r"1/4 shares .* because images were added or removed", caplog.text)
-    assert "images were added or removed" in " ".join(join_runs("all", ["half", "quarter"]).gaps)
+    assert read_rows("quarter") == read_rows("elsewhere/quarter")
+
+
+def test_two_outdated_slices_can_be_renewed_one_after_the_other(caplog):
+    run_slices()
+    save_image("photos/00.png", 10)
+    run_slices()
+    assert len(re.findall(r"shares \d images? with the slice", caplog.text)) == 1
+    assert not join_runs("all", ["part-*"]).gaps
