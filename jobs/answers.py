@@ -59,7 +59,7 @@ def main(config: AnswersConfig, settings: dict[str, Any]) -> None:
     from .reproductions.digits.networks import NETWORKS, prepare_network
     from .reproductions.setsum.digits import load_digit_splits
 
-    check_single_metric(settings)
+    check_single_metric(config.metrics)
     for kind in config.explained:
         if kind not in NETWORKS:
             raise UsageError(

@@ -34,7 +34,7 @@ def main(config: RunConfig, settings: dict[str, Any]) -> None:
 
     from .reproductions.composites import Composites
 
-    check_single_metric(settings)
+    check_single_metric(config.metrics)
     shard_directory = Storage(str(Path(config.dataset["shards"]).parent))
     plan = plan_packing(Composites(), name="composite", samples_per_shard=28)
     # The source is stored with the shards and compared later, so its wording must not change.

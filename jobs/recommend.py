@@ -53,7 +53,7 @@ def main(config: RecommendConfig, settings: dict[str, Any]) -> None:
     from pixel_quorum.runtime.run.session import RunSession
     from pixel_quorum.runtime.run.stopping import listen_for_stop
 
-    check_single_metric(settings)
+    check_single_metric(config.metrics)
     if config.dataset.get("slice"):
         raise UsageError(
             "dataset.slice: This command slices the images itself, once for each round. Remove "

@@ -66,7 +66,7 @@ def main(config: SetSumConfig, settings: dict[str, Any]) -> None:
     from pixel_quorum.runtime.completion import report_row_counts
     from pixel_quorum.runtime.run.session import run_study
 
-    check_single_metric(settings)
+    check_single_metric(config.metrics)
     if config.curve_points:
         raise UsageError("curve_points: This command needs whole curves. Remove the setting.")
     run = RunDir(config.out, CURVES)

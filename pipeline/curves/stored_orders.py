@@ -10,11 +10,11 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field, fields, replace
 from functools import partial
 from itertools import zip_longest
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pyarrow.compute as pc
 
-from ..core.components.options import Settings, read_options
+from ..core.components.options import Settings
 from ..core.storage import RunDir
 from ..core.storage.provenance import StoredSettings
 from ..data import build_dataset
@@ -155,13 +155,13 @@ def _look_up_orders(evaluation: Evaluation) -> OrderSource:
 
 def _parse_selector(orders: Settings | str) -> OrderSource:
     """Validate the setting `orders`. A string is taken as the run directory."""
-    selector = {"run": orders} if isinstance(orders, str) else dict(orders)
+    selector: dict[str, Any] = {"run": orders} if isinstance(orders, str) else dict(orders)
     if not selector.get("run") or set(selector) - {entry.name for entry in fields(OrderSource)}:
         raise UsageError(
             f"orders={orders}: This value has no valid form. Give a run directory, or "
             "{run: <directory>, model: <name>} if the run has orders of several models."
         )
-    return read_options(OrderSource, selector)
+    return OrderSource(**selector)
 
 
 def _describe_result(

@@ -1,6 +1,6 @@
 """Say where a command's images are, and point stored settings to files that have moved."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -25,11 +25,10 @@ _command_places = [CommandPlaces()]
 
 
 @contextmanager
-def use_command_places(cells: Sequence[Mapping[str, Any]]) -> Iterator[None]:
-    """Within this context, datasets follow the `out` and `shards` in the settings of a command."""
-    directories = dict.fromkeys(cell["out"] for cell in cells if cell.get("out"))
-    moved_images = next((make_absolute(cell.get("shards")) for cell in cells), None)
-    _command_places.append(CommandPlaces(list(directories), moved_images))
+def use_command_places(directories: Iterable[str], moved_images: Any = None) -> Iterator[None]:
+    """Within this context, datasets follow a command's run directories and its setting `shards`."""
+    places = CommandPlaces(list(dict.fromkeys(directories)), make_absolute(moved_images))
+    _command_places.append(places)
     try:
         yield
     finally:

@@ -33,7 +33,7 @@ def select(tmp_path):
         (tmp_path / SAMPLES_FILE).write_text(json.dumps({"requests": requests}))
         tar = write_tar(tmp_path / "0.tar", {f"{x}.jpg": b"." for x in KEYS if x not in removed})
         clear_command_caches()
-        with use_command_places([{"out": str(tmp_path)}]):
+        with use_command_places([str(tmp_path)]):
             return [ref.key for ref in Shards(name="x", shards=str(tar), **options).index()]
 
     return select_keys

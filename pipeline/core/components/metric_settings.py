@@ -1,7 +1,6 @@
 """Name the metrics of the setting `metrics`, and their rows."""
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Collection
 from urllib.parse import quote, unquote
 
 from ...errors import UsageError
@@ -12,9 +11,9 @@ DEFAULT_METRICS = (DEFAULT_METRIC, "imputed")
 """The default of the setting `metrics` in conf/run.yaml."""
 
 
-def check_single_metric(settings: Mapping[str, Any]) -> None:
+def check_single_metric(metrics: Collection[str]) -> None:
     """Raise UsageError if a command that can use only one metric is given several."""
-    if len(names := list(settings["metrics"])) > 1:
+    if len(names := list(metrics)) > 1:
         raise UsageError(
             f"metrics: This command uses only one metric. Choose one, as in 'metrics=[{names[0]}]'."
         )

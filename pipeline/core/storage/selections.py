@@ -226,7 +226,7 @@ def list_pooled_splits(run: RunView) -> list[str]:
 def load_coverages(directory: Storage) -> dict[Selection, Coverage]:
     """Read what the selections of a directory cover. Earlier releases have not recorded it."""
     pairs = directory.read_optional_json(COVERAGE_FILE, list)
-    return {Selection.read(chosen): read_options(Coverage, covered) for chosen, covered in pairs}
+    return {Selection.read(chosen): Coverage(**covered) for chosen, covered in pairs}
 
 
 def record_coverages(directory: Storage, coverages: Mapping[Selection, Coverage]) -> None:

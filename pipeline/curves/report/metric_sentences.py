@@ -57,11 +57,20 @@ class _StatedSettings:
 def describe_metrics(grid: MetricGrid) -> list[str]:
     """Return sentences on all computed metrics, in the order of their columns."""
     columns_by_metric: dict[tuple[str, str | None], list[GridColumn]] = {}
+    settings_by_metric: dict[tuple[str, str | None], _StatedSettings] = {}
+    mask_sentences: list[str] = []
     for column in grid.columns:
+        settings = read_options(_StatedSettings, column.stored_metric.settings)
+        mask_sentences += _describe_masks(settings)
         if column.cells:
-            columns_by_metric.setdefault((column.metric, column.labels.judge), []).append(column)
-    sentences = list(map(_describe_metric, columns_by_metric.values()))
-    sentences += [text for column in grid.columns for text in _describe_masks(column)]
+            metric = (column.metric, column.labels.judge)
+            columns_by_metric.setdefault(metric, []).append(column)
+            settings_by_metric.setdefault(metric, settings)
+    sentences = [
+        _describe_metric(columns, settings_by_metric[metric])
+        for metric, columns in columns_by_metric.items()
+    ]
+    sentences += mask_sentences
     if marked := [_name_metric(x) for x in grid.columns if mark_magnitudes(x.summaries)]:
         sentences.append(
             f"The values of {join_words(list(dict.fromkeys(marked)))} depend on a heatmap's "
@@ -77,12 +86,12 @@ def _name_metric(column: GridColumn) -> str:
     return column.metric
 
 
-def _describe_metric(columns: Sequence[GridColumn]) -> str:
+def _describe_metric(columns: Sequence[GridColumn], settings: _StatedSettings) -> str:
     first = columns[0]
     metric = first.stored_metric
-    settings = read_options(_StatedSettings, metric.settings)
     if meaning := first.declaration.definition.removesuffix("."):
-        text = f"The metric {first.metric} is {meaning}{describe_settings(_find_changes(metric))}"
+        changes = _find_changes(metric, settings)
+        text = f"The metric {first.metric} is {meaning}{describe_settings(changes)}"
         return f"{text} {_describe_fills(columns)}" if first.objective else text
     if metric.has_class(FunctionMetric):
         text = f"The metric {first.metric} was computed by our code {settings.name}"
@@ -142,8 +151,7 @@ def _describe_fills(columns: Sequence[GridColumn]) -> str:
     return f"Hidden pixels were {', or '.join(fills)}."
 
 
-def _describe_masks(column: GridColumn) -> Iterator[str]:
-    settings = read_options(_StatedSettings, column.stored_metric.settings)
+def _describe_masks(settings: _StatedSettings) -> Iterator[str]:
     for values, role in (
         (settings.object_values, "the object"),
         (settings.ignored_values, "ignored"),
@@ -166,10 +174,10 @@ def describe_settings(settings: ComponentSettings) -> str:
     return f", with {join_words(words)}." if words else "."
 
 
-def _find_changes(metric: StoredMetric) -> ComponentSettings:
+def _find_changes(metric: StoredMetric, settings: _StatedSettings) -> ComponentSettings:
     """Return a function's arguments, a plugin's settings, or the changes to one of our presets."""
     if metric.has_class(FunctionMetric):
-        return read_options(_StatedSettings, metric.settings).arguments
+        return settings.arguments
     if metric.own_class:
         return _find_definition(metric)[1]
     return {name: value for name, value in metric.settings.items() if name != "_target_"}

@@ -11,6 +11,7 @@ import logging
 import os
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import partial, wraps
 from itertools import islice
@@ -242,7 +243,7 @@ class Command:
             cells = list(valid_cells if sweeps_out else islice(valid_cells, 1))
             for settings in cells:
                 check_output_files(self.name, settings, is_sweep=True)
-            with use_command_places(cells):
+            with _use_places_of(cells):
                 sweep = separate_swept_datasets(self.name, sweep, overrides)
                 if self.sweep:
                     sys.exit(self.sweep(sweep))
@@ -253,7 +254,7 @@ class Command:
         settings.pop("sweep", None)
         _prepare_machine([settings])
         check_output_files(self.name, settings)
-        with use_command_places([settings]):
+        with _use_places_of([settings]):
             self.job(separate_from_stored_datasets(self.name, settings, overrides))
 
 
@@ -297,6 +298,12 @@ def _build_job(main: Callable[..., None], schema: type) -> Callable[[dict[str, A
         main(**{name: arguments[name] for name in parameters})
 
     return job
+
+
+def _use_places_of(cells: Sequence[Mapping[str, Any]]) -> AbstractContextManager[None]:
+    """Tell the datasets of a command its run directories, and where their images have moved."""
+    directories = [cell["out"] for cell in cells if cell.get("out")]
+    return use_command_places(directories, cells[0].get("shards") if cells else None)
 
 
 def _list_search_paths(flags: Mapping[str, str]) -> list[str]:
