@@ -11,9 +11,10 @@ from typing import Any
 
 import numpy as np
 
+from ..core.storage.earlier_samples import find_earlier_images
 from ..core.system.name_hashes import hash_name, hash_names, mix_bits
 from ..errors import UsageError
-from .earlier_samples import find_earlier_images
+from .moving import get_command_places
 from .shard_index import ShardIndex
 
 ShardSelection = tuple[ShardIndex, np.ndarray]
@@ -36,7 +37,7 @@ def select_random(
     if options["per_class"]:
         label_n = np.concatenate([label_n[:0], *(labels(*own) for own in candidates)])
     names = ((x.shard, key) for x, own in candidates for key in x.keys.take(own).to_pylist())
-    kept = find_earlier_images(options, names, label_n)
+    kept = find_earlier_images(get_command_places().directories, options, names, label_n)
     order = _put_first(order, order[np.isin(order, kept.spare)])
     if options["per_class"]:
         order = _put_first(order, kept.places[kept.places >= 0])

@@ -12,13 +12,13 @@ from typing import cast
 
 from ..core.storage import RunDir, Storage
 from ..core.storage.directory import READ_THREADS
+from ..core.storage.earlier_samples import has_earlier_sample
 from ..core.storage.gaps import count_shared_images, explain_overlap
 from ..core.storage.requests import WHOLE, RequestedResult, load_requests
 from ..core.storage.task_directories import is_task_directory
 from ..core.system.command_caches import cache_for_command
 from ..core.system.counts import format_count
 from ..errors import UsageError
-from .earlier_samples import has_earlier_sample
 
 logger = logging.getLogger(__name__)
 

@@ -5,17 +5,21 @@ Images are numbered in the order of the data set as it is now.
 
 import random
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
 
 UNKNOWN = -1
+ROW_FOLDERS = ("results", "evidence", "masks")
+"""The folders in which those versions have stored the rows of a sample."""
 FILTER_SETTINGS = ("name", "split", "keys", "only_with_boxes", "seed")
 SIZE_SETTINGS = ("limit", "per_class")
 
 Selection = Mapping[str, Any]
 """The `FILTER_SETTINGS` and the `SIZE_SETTINGS` of a data set."""
+StoredImages = tuple[Mapping[str, Any], Iterable[tuple[str, str]]]
+"""The settings of a data set, with the shard and the key of some of its images."""
 
 
 class EarlierRequest(NamedTuple):
@@ -39,10 +43,33 @@ class KeptImages(NamedTuple):
     spare: np.ndarray
 
 
-def iter_last_requests(record: Mapping[str, Any]) -> Iterator[tuple[Mapping[str, Any], list]]:
+def recover_requests(
+    stored_images: Iterable[StoredImages],
+    last_scope: Mapping[str, Any],
+    read_selection: Callable[[Mapping[str, Any]], Selection],
+) -> list[EarlierRequest]:
+    """Find the samples of a directory from its Parquet files and the record `scope/last.json`."""
+
+    def identify(dataset: Mapping[str, Any]) -> tuple[tuple, str]:
+        return tuple(read_selection(dataset).items()), dataset.get("slice") or "0/1"
+
+    images_by_request: dict[tuple[tuple, str], set[tuple[str, str]]] = {}
+    for dataset, images in stored_images:
+        images_by_request.setdefault(identify(dataset), set()).update(images)
+    # The files of a command lack the images that were reused, and those that it did not reach.
+    for dataset, images in _iter_last_requests(last_scope):
+        images_by_request[identify(dataset)] = set(images)
+    requests = (
+        EarlierRequest(dict(selection), part, sorted(images))
+        for (selection, part), images in images_by_request.items()
+    )
+    return [request for request in requests if request.selection["seed"] is not None]
+
+
+def _iter_last_requests(record: Mapping[str, Any]) -> Iterator[StoredImages]:
     """Yield the settings of each data set in `scope/last.json`, with the requested images."""
     for provenance, _, number in record.get("entries", ()):
-        images = [[shard, key] for shard, keys in record["samples"][number].items() for key in keys]
+        images = [(shard, key) for shard, keys in record["samples"][number].items() for key in keys]
         yield provenance["config"].get("dataset", {}), images
 
 

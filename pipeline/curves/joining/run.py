@@ -4,11 +4,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from ...core.storage import RunDir
+from ...core.storage.earlier_samples import save_earlier_samples
 from ...core.storage.gaps import describe_gaps, find_unfinished
 from ...core.storage.requests import save_requests
 from ...core.storage.writer import recover_staging
 from ...core.system.counts import join_words
-from ...data.earlier_samples import save_earlier_samples
 from ...data.stored_images import join_images
 from ...errors import RunError
 from ...runtime.run.errors import translate_write_errors

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 
 from ...core.components.options import Settings, read_options
 from ...core.storage import RowScope, RunDir
+from ...core.storage.earlier_samples import save_earlier_samples
 from ...core.system.garbage import freeze_existing_objects, pause_collection
 from ...data import build_dataset
-from ...data.earlier_samples import save_earlier_samples
 from ...data.rings import stamp_split
 from ...data.shards import Shards
 from ...data.slice_overlaps import check_overlapping_slices
