@@ -29,7 +29,7 @@ from scipy import ndimage
 from ..analysis.projection import get_original_size, project_to_original
 from ..analysis.report.image_reader import RunImageReader
 from ..analysis.statistics.summary_files import save_summary
-from ..analysis.statistics.units import list_image_names
+from ..analysis.statistics.units import format_image_ids, list_image_names
 from ..core.storage import RunDir, Storage
 from ..core.system.counts import format_count
 from ..core.system.file_names import key_to_path, shard_to_name
@@ -40,7 +40,7 @@ from ..data.file_types import is_dicom
 from ..data.locations import to_local_path
 from ..data.members import WholeFile
 from .findings.editing.cells import upsample_cells, upsample_cells_to_mask
-from .findings.image_rows import attach_columns, format_image_ids
+from .findings.image_rows import attach_columns
 from .findings.results import StoredFindings
 from .findings.rows import format_image_id
 

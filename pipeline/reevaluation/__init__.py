@@ -8,6 +8,7 @@ The verdict is "pass", "regression" or "inconclusive".
 - `checkpoint_model` loads a checkpoint with its preprocessing, and checks its classes.
 - `first_pass` classifies the images, so that a certain regression spares the searches.
 - `predictions` pairs the predictions, and `accuracy` compares them within the `image_groups`.
+- `findings` is all that a check takes from the audit, and `optional_findings` opens it.
 - `shortcuts` compares the repeated tests of findings.
 - `quantities` collects the differences between explanations, and `box_overlap` adds one of them.
 - `series` aligns these by image, and `confidence` deducts what the model's confidence explains.

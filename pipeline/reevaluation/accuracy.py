@@ -19,8 +19,7 @@ from ..analysis.statistics.paired_proportions import PairedOutcomes, compute_sco
 from ..analysis.statistics.pseudo_values import compute_pseudo_values
 from ..analysis.statistics.units import estimate_design_effect, list_image_names
 from ..analysis.statistics.worst_case import add_mistakes
-from ..audits.findings.effects.wording import quote_class_name
-from ..core.system.counts import format_count
+from ..core.system.counts import format_count, quote_class_name
 from .image_groups import ImageGroups
 from .predictions import NO_THRESHOLDS, PairedPredictions, Thresholds
 from .verdicts import (

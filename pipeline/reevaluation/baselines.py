@@ -18,7 +18,6 @@ from typing import Any
 
 import pyarrow as pa
 
-from ..audits.repair.retests import Reference
 from ..core.components.metric_settings import join_row_name, split_row_name
 from ..core.components.user_code.functions import copy_user_code
 from ..core.components.user_code.snapshot_files import CODE_FOLDER, find_copied_network
@@ -35,6 +34,7 @@ from ..data.description import join_examples
 from ..data.key_lists import format_key_list
 from ..data.moving import MovedFiles
 from ..errors import UsageError
+from .optional_findings import load_findings
 
 NAME_PATTERN = re.compile(r"[\w.-]+", re.ASCII)
 COPY_PATTERN = re.compile(r"\d{8}T\d{12}")
@@ -217,9 +217,10 @@ def build_findings_baseline(run: str, name: str, plugins: Sequence[str]) -> Base
 
     The result is None if the directory has no audit, no search and no retests.
     """
-    reference = Reference.load(run, None, plugins)
-    if reference is None:
+    findings = load_findings(run, None, plugins)
+    if findings is None:
         return None
+    reference = findings.reference
     return Baseline(
         name=name,
         run=run,

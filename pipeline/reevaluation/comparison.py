@@ -4,7 +4,7 @@ import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import compress
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -15,8 +15,6 @@ from ..analysis.report.image_reader import RunImageReader
 from ..analysis.report.method_styles import MethodStyles
 from ..analysis.statistics.classifications import Classifications
 from ..analysis.statistics.units import group_images, iter_image_names
-from ..audits.repair.result import REPAIRS_DIRECTORY
-from ..audits.repair.retests import Checkpoint, Reference, read_predictions
 from ..core.storage import RowScope, RunDir, Storage
 from ..core.system.counts import format_count
 from ..curves.analysis.magnitudes import build_magnitudes_note
@@ -46,7 +44,6 @@ from .collapse import check_confidence
 from .image_groups import (
     ImageGroups,
     find_duplicates,
-    load_image_groups,
     read_inherited_groups,
     save_image_groups,
 )
@@ -63,9 +60,11 @@ from .report import (
 )
 from .result import RegressionCheckResult
 from .series import TYPE_COLUMNS, average_top1_areas
-from .shortcuts import check_shortcuts
 from .tolerances import resolve_tolerances
 from .verdicts import REGRESSION, DecisionRule, Quantity, build_untested_quantity, decide_quantities
+
+if TYPE_CHECKING:
+    from .findings import Findings
 
 MAX_LISTED_IMAGES = 10
 """The number of most changed images that the verdict names."""
@@ -95,15 +94,13 @@ class CheckInputs:
     Attributes:
         before: The baseline's predictions.
         dataset: The settings below `dataset`, with the present location of the images.
-        reference: The baseline's findings, if it was searched or audited.
-        retest: The checkpoint's outcomes, if the tests of the findings were repeated.
+        findings: The baseline's findings if it was searched or audited, with any retest.
         notes: Messages about how the checkpoint and the baseline were loaded.
     """
 
     before: Predictions
     dataset: Mapping[str, Any]
-    reference: Reference | None
-    retest: Checkpoint | None
+    findings: Findings | None
     notes: Sequence[str]
 
 
@@ -129,7 +126,7 @@ def find_certain_regression(
     tests = _build_prediction_tests(config, baseline, check_inputs)
     sides = (baseline, checkpoint)
     check = _check_classifier(config, tests, sides, check_inputs, rows)
-    n_pending = _count_pending_quantities(baseline, check_inputs.reference)
+    n_pending = _count_pending_quantities(baseline, check_inputs.findings)
     result = _build_result(config, sides, check, check.quantities, n_images, n_pending)
     if result.verdict != REGRESSION:
         return None
@@ -146,10 +143,9 @@ def find_certain_regression(
     return Check(result, inputs | _identify_outcomes(check), Document())
 
 
-def _count_pending_quantities(baseline: Baseline, reference: Reference | None) -> int:
+def _count_pending_quantities(baseline: Baseline, findings: Findings | None) -> int:
     """Return the most quantities that the methods, the shortcuts and the confidence can add."""
-    findings = reference.list_findings() if reference else ()
-    n_shortcut_tests = sum(len(finding.outcomes) for _, finding in findings)
+    n_shortcut_tests = findings.count_tests() if findings else 0
     return MAX_QUANTITIES_PER_RESULT * len(baseline.fingerprints) + n_shortcut_tests + 1
 
 
@@ -294,9 +290,9 @@ def compare_with_findings_baseline(
     config: ReevaluateConfig, baseline: Baseline, check_inputs: CheckInputs
 ) -> Check:
     """Do the same as `compare_with_baseline`, for a baseline without curves, such as an audit."""
-    retest = check_inputs.retest
-    assert retest is not None
-    rows = read_predictions(config.out, retest)
+    findings = check_inputs.findings
+    assert findings is not None and findings.retest is not None
+    retest, rows = findings.retest, findings.read_retest_predictions(config.out)
     n_images = int(pair_predictions(check_inputs.before.rows, rows).is_compared_n.sum())
     if not n_images:
         raise UsageError(
@@ -331,9 +327,11 @@ def _check_classifier(
     `rows` has the checkpoint's predictions.
     """
     baseline, checkpoint = sides
-    save_image_groups(tests.groups, baseline, checkpoint, tests.thresholds[1])
-    baseline_rows, audit_notes, untested = _apply_audit(check_inputs.before.rows, tests.groups)
+    is_same_run = Storage(checkpoint.run).location() == Storage(baseline.run).location()
     has_same_weights = checkpoint.weights == baseline.weights
+    if not (is_same_run and has_same_weights):
+        save_image_groups(tests.groups, checkpoint.run, checkpoint.weights, tests.thresholds[1])
+    baseline_rows, audit_notes, untested = _apply_audit(check_inputs.before.rows, tests.groups)
     if config.threshold and not has_scores(rows):
         raise UsageError(
             f"threshold={config.threshold}: The checkpoint's predictions have no probabilities. "
@@ -344,31 +342,21 @@ def _check_classifier(
         has_same_weights=has_same_weights and len(set(tests.thresholds)) == 1,
     )
     check = check._replace(quantities=check.quantities + untested, notes=check.notes + audit_notes)
-    tolerance = config.tolerance.shortcuts
-    if check_inputs.reference is None or check_inputs.retest is None or tolerance is None:
+    findings = check_inputs.findings
+    if findings is None:
         return check
 
-    def is_healthy(earlier: Checkpoint, target: int) -> bool:
+    def is_healthy(weights: str, target: int) -> bool:
         """Return whether the checkpoint of an earlier check has kept the baseline's accuracy."""
-        thresholds = (
-            tests.thresholds[0],
-            read_inherited_groups(config.out, earlier.weights).threshold,
-        )
+        thresholds = (tests.thresholds[0], read_inherited_groups(config.out, weights).threshold)
         if baseline.fingerprints:
-            earlier_rows = RunDir(config.out, CURVES).read(COLUMNS, weights=earlier.weights)
+            earlier_rows = RunDir(config.out, CURVES).read(COLUMNS, weights=weights)
         else:
-            earlier_rows = read_predictions(config.out, earlier)
+            earlier_rows = findings.read_earlier_predictions(config.out, weights)
         pairs = pair_predictions(baseline_rows, earlier_rows, thresholds)
         return tests.is_healthy(pairs, target, build_rule(config))
 
-    shortcuts = check_shortcuts(
-        config.out,
-        check_inputs.reference,
-        check_inputs.retest,
-        tolerance,
-        config.confidence,
-        is_healthy,
-    )
+    shortcuts = findings.check_shortcuts(config, is_healthy)
     return check._replace(
         quantities=shortcuts.quantities + check.quantities,
         notes=shortcuts.warnings + check.notes,
@@ -406,20 +394,12 @@ def _choose_threshold(
     config: ReevaluateConfig, groups: ImageGroups, check_inputs: CheckInputs
 ) -> float | None:
     """Return the checkpoint's threshold. The biases of a repair for two classes replace any."""
-    if (
-        config.threshold
-        or not groups.threshold
-        or not check_inputs.retest
-        or not check_inputs.reference
-    ):
+    findings = check_inputs.findings
+    if config.threshold or not groups.threshold or not (findings and findings.is_retest_of_repair):
         return config.threshold or groups.threshold
-    weights = Storage(str(check_inputs.retest.settings.get("weights"))).location()
-    repairs = tuple(
-        source.run.location(REPAIRS_DIRECTORY) for source in check_inputs.reference.sources
-    )
     rows = check_inputs.before.rows
     is_multi_label = Classifications.from_rows(rows, np.arange(len(rows))).is_multi_label
-    return None if weights.startswith(repairs) and not is_multi_label else groups.threshold
+    return groups.threshold if is_multi_label else None
 
 
 def _build_prediction_tests(
@@ -428,9 +408,9 @@ def _build_prediction_tests(
     """Collect the baseline's groups and class names. The units are sought if necessary."""
     stored = replace(check_inputs.before.stored, dataset=check_inputs.dataset)
     reader = RunImageReader(RunDir(baseline.run, CURVES), stored, config.plugins)
-    groups = load_image_groups(
-        baseline, check_inputs.reference.sources if check_inputs.reference else ()
-    )
+    groups = read_inherited_groups(baseline.run, baseline.weights)
+    if check_inputs.findings:
+        check_inputs.findings.add_groups(groups, baseline.weights)
     if groups.duplicates is None:
         is_wanted = stored.command_settings.get("findings", {}).get("duplicates", True)
         out = Storage(config.out)

@@ -6,15 +6,13 @@ A corrected preprocessing alone is harmless, because the checkpoint gets that of
 import shlex
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ..attribution.methods.feature_layer import list_read_layers
 from ..attribution.methods.function import FunctionMethod
 from ..attribution.methods.function_outputs import ends_in_activation
 from ..attribution.methods.stored_heatmaps import ENLARGED_SUFFIX
 from ..attribution.metrics.function import FunctionMetric
-from ..audits.repair.retests import Reference, get_finding_key
-from ..audits.repair.source import FindingsSource
 from ..core.components import build_component
 from ..core.storage import RunDir
 from ..core.storage.provenance import StoredSettings
@@ -26,11 +24,14 @@ from ..errors import UsageError
 from ..migrations.robust_search import EarlierRobust
 from ..models import Model
 from ..studies.base.description import Describer, ResultDescription, describe_results
-from ..studies.base.differences import Difference, find_differences, format_differences
+from ..studies.base.differences import find_differences, format_differences
 from ..studies.base.work.corrections import reads_logits
 from .baseline_code import load_baseline_model
 from .baseline_settings import list_baseline_evaluations
 from .baselines import Baseline
+
+if TYPE_CHECKING:
+    from .findings import Findings
 
 FIELDS_BESIDES_PREPROCESSING = ("images", "model", "input.decoding", "quantity", "method", "metric")
 GIVEN_FIELD = "input.given_preprocessing"
@@ -141,23 +142,21 @@ def check_baseline_cells(baseline: Baseline, checked: RunDir) -> None:
 
 
 def check_findings_preprocessing(
-    baseline: Baseline, stored: StoredSettings, reference: Reference
+    baseline: Baseline, stored: StoredSettings, findings: Findings
 ) -> None:
     """Raise UsageError if only the findings or only the `stored` rows have a corrected input.
 
     A promotion does not copy the findings, and another command than `run` renews them.
     """
-    is_promoted_check = bool(reference.checkpoint.baseline)
-    for source, finding in reference.list_findings():
-        if is_promoted_check and get_finding_key(finding) in reference.checkpoint.outcomes:
-            continue  # The baseline's own check has repeated the tests.
-        differences = _compare_preprocessing(source, stored)
+    for run, searched in findings.iter_original_searches():
+        first, second = (Describer().describe(side, method="") for side in (searched, stored))
+        differences = find_differences(first, second, FIELDS_BESIDES_PREPROCESSING)
         given = [x for x in differences if x.field.startswith(GIVEN_FIELD)]
         resulting = [x for x in differences if x not in given]
         # A check's settings also give the values that it has inherited, which no user has chosen.
-        is_chosen = any(x.first is not None or not is_promoted_check for x in given)
+        is_chosen = any(x.first is not None or not findings.is_promoted_check for x in given)
         if resulting and not is_chosen:
-            out = shlex.quote(source.run.out)
+            out = shlex.quote(run)
             raise UsageError(
                 f"baseline={baseline.name}: Its findings and its rows have different inputs, as "
                 "after an upgrade that has corrected the preprocessing: "
@@ -165,12 +164,6 @@ def check_findings_preprocessing(
                 f"commands of {out} (`pixel-quorum audit`, or `run` and `findings`), and then run "
                 f"{_format_promotion(baseline, out)}."
             )
-
-
-def _compare_preprocessing(source: FindingsSource, stored: StoredSettings) -> list[Difference]:
-    searched = source.run.index_stored_settings()[source.stored.evidence["fingerprint"][0].as_py()]
-    first, second = (Describer().describe(side, method="") for side in (searched, stored))
-    return find_differences(first, second, FIELDS_BESIDES_PREPROCESSING)
 
 
 def _has_inner_zero(result: ResultDescription) -> bool:

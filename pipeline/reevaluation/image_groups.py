@@ -12,17 +12,11 @@ from functools import partial
 
 import pyarrow as pa
 
+from ..analysis.duplicates import find_copies, make_thumbnail, read_grey_picture
 from ..analysis.report.image_reader import RunImageReader
 from ..analysis.statistics.units import ImageName, Units, list_image_names
-from ..audits.findings.first_pass.duplicates import find_copies, make_thumbnail, read_grey_picture
-from ..audits.repair.source import FindingsSource
-from ..audits.verdict.audited_data import drop_training_rows
-from ..audits.verdict.records import read_verdict_record
-from ..audits.verdict.results import build_verdict
 from ..core.components import compute_fingerprint
 from ..core.storage import Storage
-from ..studies.base import AggregationOptions
-from .baselines import Baseline
 from .predictions import Predictions
 
 GROUPS_DIRECTORY = "groups"
@@ -56,30 +50,6 @@ class ImageGroups:
         return Units(self.duplicates or (), self.subjects or ())
 
 
-def load_image_groups(baseline: Baseline, sources: Sequence[FindingsSource]) -> ImageGroups:
-    """Combine the groups that a baseline has inherited with those of the verdicts of `sources`."""
-    groups = read_inherited_groups(baseline.run, baseline.weights)
-    for source in sources:
-        stored, options = source.stored, AggregationOptions(plugins=source.settings["plugins"])
-        verdict = build_verdict(source.run.out, stored.evidence, stored, options)
-        record = read_verdict_record(source.run, verdict)
-        for group in record["failure_groups"]:
-            groups.failure_groups[group["id"]] = (group["description"], group["images"])
-        held_out, _ = drop_training_rows(
-            stored.evidence, verdict.setup.split, verdict.setup.split_column
-        )
-        training = sorted({*list_image_names(stored.evidence)} - {*list_image_names(held_out)})
-        groups.unfit_images = [*record["unfit_images"], *training] or groups.unfit_images
-        if verdict.columns is not None:  # The search has described and compared its images.
-            groups.duplicates = verdict.units.copies
-        groups.subjects = verdict.units.subjects or groups.subjects
-        if source.weights_hash.startswith(baseline.weights):
-            groups.threshold = verdict.setup.threshold
-            titles = (x["title"] for x in record["problems"] if x["severity"] != "note")
-            groups.problems = list(dict.fromkeys(titles))
-    return groups
-
-
 def read_inherited_groups(out: str, weights: str) -> ImageGroups:
     """Read what a check has stored for a checkpoint. The result is empty if there is nothing."""
     return ImageGroups(
@@ -87,15 +57,11 @@ def read_inherited_groups(out: str, weights: str) -> ImageGroups:
     )
 
 
-def save_image_groups(
-    groups: ImageGroups, baseline: Baseline, checkpoint: Baseline, threshold: float | None
-) -> None:
-    """Hand the groups on to a checkpoint with its own threshold, unless it is the baseline."""
+def save_image_groups(groups: ImageGroups, out: str, weights: str, threshold: float | None) -> None:
+    """Hand the groups on to a checkpoint with its own threshold."""
     groups = replace(groups, threshold=threshold, problems=())
-    out = Storage(checkpoint.run)
-    if (out.location(), checkpoint.weights) != (Storage(baseline.run).location(), baseline.weights):
-        path = out.path(GROUPS_DIRECTORY, f"{checkpoint.weights}.json")
-        out.write(path, json.dumps(asdict(groups)).encode())
+    run = Storage(out)
+    run.write(run.path(GROUPS_DIRECTORY, f"{weights}.json"), json.dumps(asdict(groups)).encode())
 
 
 def find_duplicates(

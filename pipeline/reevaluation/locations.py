@@ -14,7 +14,6 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
-from ..audits.repair.retests import Reference
 from ..core.storage import Storage
 from ..core.storage.provenance import StoredSettings
 from ..core.system.fact_lines import print_facts
@@ -25,7 +24,7 @@ from ..errors import UsageError
 from ..models.saved_program import PROGRAM_PLUGIN
 from ..runtime.config.job_schemas import ReevaluateConfig
 from .baselines import Baseline
-from .predictions import Predictions
+from .optional_findings import load_findings
 
 INPUT_SETTINGS = ("dataset", "model", "methods", "metrics", "players", "masking", "orders")
 _PATH_PATTERN = re.compile(r"(local-dir:)?([^:]+)(:(?![/:]).*)?")
@@ -116,8 +115,8 @@ def _read_stored_settings(baseline: Baseline, plugins: Sequence[str]) -> list[St
     if baseline.fingerprints:
         stored = baseline.open_rows(CURVES).index_stored_settings()
         return [stored[value] for value in baseline.fingerprints.values() if value in stored]
-    reference = Reference.load(baseline.run, baseline.weights, plugins)
-    return [Predictions.from_reference(reference).stored] if reference else []
+    findings = load_findings(baseline.run, baseline.weights, plugins)
+    return [findings.read_baseline_predictions().stored] if findings else []
 
 
 def _list_replaced_settings(moved: MovedFiles, model: Mapping[str, Any]) -> dict[str, list[str]]:

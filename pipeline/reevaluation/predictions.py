@@ -9,12 +9,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..analysis.statistics.classifications import NO_CLASS, Classifications
-from ..analysis.statistics.units import ImageName, list_image_names
-from ..audits.findings.image_rows import format_image_ids
-from ..audits.findings.rows import SCORE_COLUMNS
-from ..audits.repair.retests import Checkpoint, Reference, open_retests, read_predictions
+from ..analysis.statistics.units import ImageName, format_image_ids, list_image_names
 from ..core.storage import RunDir
 from ..core.storage.provenance import StoredSettings, choose_most_complete
+from ..core.storage.row_kind import SCORE_COLUMNS
 from ..data.content import IMAGE_INPUT, have_different_inputs
 
 COLUMNS = ["shard", "key", "content", "label", "prediction"]
@@ -41,21 +39,6 @@ class Predictions(NamedTuple):
         rows = run.read(COLUMNS, fingerprint=list(fingerprints))
         rows = rows.group_by(COLUMNS, use_threads=False).aggregate([])
         return cls(rows, choose_most_complete(run.read_stored_settings(fingerprints)))
-
-    @classmethod
-    def from_retest(cls, out: str, checkpoint: Checkpoint) -> Self:
-        """Read the predictions and the scores of a checkpoint that was retested with them."""
-        stored = open_retests(out).read_stored_settings([checkpoint.predictions])
-        return cls(read_predictions(out, checkpoint), choose_most_complete(stored))
-
-    @classmethod
-    def from_reference(cls, reference: Reference) -> Self:
-        """Read the predictions of a baseline that has no curves."""
-        if reference.checkpoint.predictions:
-            return cls.from_retest(reference.run, reference.checkpoint)
-        rows = reference.read_predictions()
-        fingerprint = rows["fingerprint"][0].as_py()
-        return cls(rows, reference.sources[-1].run.index_stored_settings()[fingerprint])
 
     def measure_balanced_accuracy(self) -> float:
         """Return the mean of the accuracies of the classes, or 0 without labels."""

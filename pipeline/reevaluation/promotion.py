@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any
 
 from ..analysis.statistics.label_fit import check_stored_labels
-from ..audits.findings.manifest import read_manifest
 from ..core.storage import RunDir, Storage, open_rows
 from ..core.storage.gaps import lacks_rows
 from ..core.storage.parts import find_distinct_rows
@@ -30,6 +29,7 @@ from .baselines import (
     write_pointer,
 )
 from .history import HistoryRecord, find_latest_record, read_history
+from .optional_findings import has_finished_search
 from .verdicts import MIN_IMAGES, WORST_FIRST
 
 
@@ -116,7 +116,7 @@ def check_run_is_finished(baseline: Baseline) -> None:
         is_unfinished = lacks_rows(run, set(baseline.fingerprints.values()))
     else:  # A finished search has all predictions, even if an audit's evidence was interrupted.
         state = run.read_optional_json(PROGRESS_FILE, dict).get("state", "finished")
-        is_unfinished = state != "finished" and not read_manifest(run)
+        is_unfinished = state != "finished" and not has_finished_search(baseline.run)
     if is_unfinished:
         raise UsageError(
             f"baseline={baseline.name}: The run {baseline.run} is unfinished, so the baseline "

@@ -1,6 +1,6 @@
 """The sequence of `pixel-quorum reevaluate`, for a baseline of either job."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, replace
 from datetime import datetime
@@ -13,12 +13,11 @@ from ..analysis.report import Section
 from ..analysis.report.document import Document, Output, Text
 from ..analysis.report.templates import render_document
 from ..analysis.statistics.units import iter_image_names
-from ..audits.repair.retests import WEIGHTS_DIGITS, Checkpoint, Reference, retest_checkpoint
-from ..audits.verdict.prediction_import import import_predictions
 from ..core.components import limits
 from ..core.components.run_settings import EXECUTION_SETTINGS
 from ..core.components.user_code.functions import admit_stored_functions, iter_function_settings
 from ..core.storage import RunDir, Storage
+from ..core.storage.row_kind import WEIGHTS_DIGITS
 from ..core.system.credentials import redact_secrets
 from ..core.system.fact_lines import print_facts, withhold_facts
 from ..core.system.hidden_settings import restore_settings
@@ -26,7 +25,6 @@ from ..curves.rows import CURVES
 from ..curves.run import resolve_orders
 from ..data.listings import SELECTION_SETTINGS
 from ..errors import UsageError
-from ..models.prediction_table import is_prediction_table
 from ..models.saved_program import PROGRAM_PLUGIN
 from ..runtime import tracking
 from ..runtime.completion import print_failed_rows, print_summary
@@ -68,6 +66,7 @@ from .history import (
     read_history,
 )
 from .locations import advise_moved_images, enter_baseline_directory, get_moved_files
+from .optional_findings import load_findings
 from .predictions import Predictions
 from .promotion import check_baseline_labels, check_run_is_finished
 from .report import build_verdict_section, write_page
@@ -178,28 +177,28 @@ def _compare_curves(config: ReevaluateConfig, baseline: Baseline) -> Check:
     notes: list[str] = []
     tests_shortcuts = config.tolerance.shortcuts is not None
     try:
-        reference = Reference.load(baseline.run, baseline.weights, config.plugins)
+        findings = load_findings(baseline.run, baseline.weights, config.plugins)
     except UsageError:
         if tests_shortcuts:
             raise
-        reference = None
+        findings = None
         notes.append("The baseline's findings cannot be read, so error slices may be missing.")
-    if tests_shortcuts and reference:
-        check_findings_preprocessing(baseline, before.stored, reference)
+    if tests_shortcuts and findings:
+        check_findings_preprocessing(baseline, before.stored, findings)
     # The tests of findings read their own settings of the data set, whose labels cannot be mapped.
     matched, model_notes = match_baseline(
         evaluation,
         before,
         config.model,
         config.label_check,
-        may_map_labels=reference is None,
+        may_map_labels=findings is None,
         check_model=partial(check_baseline_logits, baseline, evaluation),
     )
     notes = [*model_notes, *check_baseline_code(baseline, evaluation), *notes]
     evaluations = [dict[str, Any](resolve_orders(entry | matched)) for entry in evaluations]
     evaluation = evaluations[0]
     check_inputs = CheckInputs(
-        before=before, dataset=evaluation["dataset"], reference=reference, retest=None, notes=notes
+        before=before, dataset=evaluation["dataset"], findings=findings, notes=notes
     )
     with (
         listen_for_stop(evaluation) as stop,
@@ -215,9 +214,12 @@ def _compare_curves(config: ReevaluateConfig, baseline: Baseline) -> Check:
         raise outcome.failure
     print_failed_rows(outcome)
     check_baseline_cells(baseline, outcome.scope.open(evaluation["out"], CURVES))
-    if tests_shortcuts and reference and reference.list_findings():
-        retest = _retest(config, baseline, reference, evaluation["model"], with_predictions=False)
-        check_inputs = replace(check_inputs, retest=retest)
+    if tests_shortcuts and findings and findings.reference.list_findings():
+        execution = _select_execution_settings(config)
+        findings = findings.repeat_tests(
+            execution, evaluation["model"], baseline.moved, with_predictions=False
+        )
+        check_inputs = replace(check_inputs, findings=findings)
     return compare_with_baseline(config, baseline, outcome.scope, check_inputs)
 
 
@@ -254,23 +256,20 @@ def _admit_baseline_functions(evaluations: list[dict[str, Any]], baseline: Basel
 
 def _compare_findings(config: ReevaluateConfig, baseline: Baseline) -> Check:
     """Compare the shortcuts and the predictions with those of a baseline that has no curves."""
-    reference = Reference.load(baseline.run, baseline.weights, config.plugins)
-    if reference is None:
+    findings = load_findings(baseline.run, baseline.weights, config.plugins)
+    if findings is None:
         raise UsageError(
             f"baseline={baseline.name}: {baseline.run} no longer has the findings of "
             f"{baseline.model}. Restore that directory, or promote another run."
         )
-    before = Predictions.from_reference(reference)
+    before = findings.read_baseline_predictions()
     if config.tolerance.shortcuts is not None:
-        check_findings_preprocessing(baseline, before.stored, reference)
-    stored_settings = reference.sources[-1].settings
+        check_findings_preprocessing(baseline, before.stored, findings)
+    stored_settings = findings.reference.sources[-1].settings
     dataset = baseline.moved.update_dataset(stored_settings["dataset"])
-    model = override_model(reference.checkpoint.settings, config.model)
+    model = override_model(findings.reference.checkpoint.settings, config.model)
     table_notes = []
-    if is_prediction_table(model):
-        table = import_predictions(
-            asdict(config) | {"dataset": dataset, "model": model}, has_baseline=True
-        )
+    if table := findings.import_table(config, dataset, model):
         print_facts(table.reading)
         model, table_notes = table.model, table.warnings
         if table.images is not None:  # Leaving rows out must not give a regression the status 0.
@@ -283,39 +282,16 @@ def _compare_findings(config: ReevaluateConfig, baseline: Baseline) -> Check:
     )
     if table_notes:  # An image without a prediction is reported as not compared.
         config = replace(config, max_failed=1.0)
-    retest = _retest(config, baseline, reference, matched["model"], with_predictions=True)
+    execution = _select_execution_settings(config)
     check_inputs = CheckInputs(
         before=before,
         dataset=dataset,
-        reference=reference,
-        retest=retest,
+        findings=findings.repeat_tests(
+            execution, matched["model"], baseline.moved, with_predictions=True
+        ),
         notes=[*table_notes, *notes],
     )
     return compare_with_findings_baseline(config, baseline, check_inputs)
-
-
-def _retest(
-    config: ReevaluateConfig,
-    baseline: Baseline,
-    reference: Reference,
-    model_settings: Mapping[str, Any],
-    *,
-    with_predictions: bool,
-) -> Checkpoint | None:
-    """Let the workers repeat the tests of the baseline's findings on the checkpoint."""
-    execution = _select_execution_settings(config)
-    with (
-        listen_for_stop(execution) as stop,
-        RunSession("repair", stop, record=lambda *_: None, record_scope=False) as session,
-    ):
-        return retest_checkpoint(
-            reference,
-            session,
-            execution,
-            model_settings,
-            moved=baseline.moved,
-            with_predictions=with_predictions,
-        )
 
 
 def _select_execution_settings(config: ReevaluateConfig) -> dict[str, Any]:

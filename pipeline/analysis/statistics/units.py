@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 from scipy.cluster.hierarchy import DisjointSet
 
 from ...core.storage import Storage
@@ -157,3 +158,8 @@ def _merge_groups(groups: ImageGroups) -> list[list[ImageName]]:
         for image in others:
             sets.merge(first, image)
     return group_images({image: sets[image] for image in sets})
+
+
+def format_image_ids(rows: pa.Table) -> pa.ChunkedArray:
+    """Return the image ID of each row, which is its shard and key joined with a tab."""
+    return pc.binary_join_element_wise(rows["shard"], rows["key"], "\t")

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...core.system.counts import format_count
+from ...core.system.counts import format_count, quote_class_name
 from .annotations.check import group_annotated_rows, summarise_objects
 from .concepts.kinds import separate_contexts
 from .concepts.plan import MIN_CONCEPT_IMAGES, MIN_CONTEXT_IMAGES
@@ -14,7 +14,6 @@ from .concepts.verdicts import Concept
 from .cues.groups import MIN_GROUP_FRACTION, MIN_GROUP_SIZE
 from .cues.result import MAX_FINDINGS, has_enough_test_images
 from .effects.paired import MIN_PAIRS
-from .effects.wording import quote_class_name
 from .manifest import Manifest, count_unreached, get_located
 from .rows import BOXES_FILE, EVIDENCE, FAMILYWISE_ALPHA
 from .sampling import MAX_OBJECT_SHARE, MAX_STRAY_SHARE_OF_IMAGES

@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...analysis.statistics.units import list_image_names
+from ...analysis.statistics.units import format_image_ids, list_image_names
 from ...core.storage import RunDir
 from .manifest import Manifest, get_located
 from .rows import DESCRIPTION_COLUMNS
@@ -168,8 +168,3 @@ def project_embeddings(rows: pa.Table, direction_D: np.ndarray) -> np.ndarray:
         score_n[start + np.flatnonzero(chunk.is_valid())] = embeddings_nD @ direction_D
         start += len(chunk)
     return score_n
-
-
-def format_image_ids(rows: pa.Table) -> pa.ChunkedArray:
-    """Return the image ID of each row, which is its shard and key joined with a tab."""
-    return pc.binary_join_element_wise(rows["shard"], rows["key"], "\t")

@@ -12,6 +12,7 @@ import pyarrow as pa
 from ...analysis.report.image_reader import RunImageReader
 from ...analysis.statistics.units import Units, iter_image_names
 from ...core.storage import RunDir
+from ...core.system.counts import quote_class_name
 from ...errors import UsageError
 from ...studies.base import AggregationOptions
 from .base.paired_tests import count_hypothesis_tests
@@ -28,7 +29,6 @@ from .cues.groups import is_misclassified
 from .cues.result import Finding, attach_images, attach_presence, select_significant_cues
 from .cues.screening import count_unscreened_trials, read_trials
 from .effects.paired import TESTS
-from .effects.wording import quote_class_name
 from .image_rows import read_images, read_step_rows
 from .manifest import Manifest, count_unreached, create_manifest, is_trusted, read_manifest
 from .options import FindingsOptions

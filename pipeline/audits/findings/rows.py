@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 
 from ...core.storage import RowKind
+from ...core.storage.row_kind import SCORE_COLUMNS
 
 ROWS_VERSION = 6
 """This is part of every fingerprint. Raise it when a change alters the values of any row."""
@@ -98,18 +99,11 @@ to misclassified images of its class from which it is `absent`."""
 FOREGROUND_TYPE = pa.struct([("boxes", pa.list_(pa.list_(pa.int32()))), ("share", pa.float64())])
 """The rectangles that make up a foreground, in pixels, and their share of the model's input."""
 
-SCORE_COLUMNS = {
-    "class_log_odds": pa.list_(pa.float32()),
-    # For a model with independent labels: 1 or 0 for each output, or -1 if the truth is unknown.
-    "truth": pa.list_(pa.int8()),
-}
-"""The columns from which the metrics beyond the accuracy are computed."""
-
 DESCRIPTION_COLUMNS = {
     **SCORE_COLUMNS,
     "header": pa.string(),  # The file's size, format, colour mode and compression, as JSON.
     "embedding": pa.list_(pa.float16()),  # The features that the classifier head reads.
-    "thumbnail": pa.binary(),  # See `duplicates.make_thumbnail`.
+    "thumbnail": pa.binary(),  # See `analysis.duplicates.make_thumbnail`.
     "brightness": pa.float32(),
     "sharpness": pa.float32(),
     "pixels": pa.int64(),  # The size of the image before it is resized for the model.

@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import torch
 
+from ...analysis.duplicates import find_copies, read_grey_picture
 from ...analysis.report.image_reader import RunImageReader
 from ...analysis.statistics.class_order import describe_better_order
 from ...analysis.statistics.classifications import NO_CLASS
@@ -25,7 +26,6 @@ from ...models import Model
 from ...studies.base.work import open_dataset_for_model
 from ...studies.base.work.class_level import fit_class_level
 from ..findings.base.step_runner import Session
-from ..findings.first_pass.duplicates import find_copies, read_grey_picture
 from ..findings.results import StoredFindings
 from ..findings.rows import ImageRecord
 from ..findings.sampling import draw_sort_key, shuffle_images

@@ -15,6 +15,7 @@ import pyarrow as pa
 from ...analysis.statistics.units import iter_image_names
 from ...core.components import check_targets
 from ...core.storage import RunDir, Storage, open_rows
+from ...core.storage.row_kind import WEIGHTS_DIGITS
 from ...core.system.credentials import redact_secrets
 from ...data.moving import MovedFiles
 from ...errors import UsageError
@@ -33,7 +34,6 @@ from .source import FindingsSource, compute_step
 RETESTS_DIRECTORY = "shortcuts"
 """The run directory of the retests, inside the directory of the re-evaluations."""
 CHECKPOINTS_FILE = "checkpoints.json"
-WEIGHTS_DIGITS = 8
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,7 +6,7 @@ The rows are intermediate results. They live in a run directory of their own ins
 import pyarrow as pa
 
 from ...core.storage import RowKind
-from ..findings.rows import SCORE_COLUMNS
+from ...core.storage.row_kind import SCORE_COLUMNS
 
 ROWS_VERSION = 2
 """This is part of every fingerprint. Raise it when a change alters the values of any row."""

@@ -12,6 +12,7 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
+from ...analysis.duplicates import make_thumbnail
 from ...core.storage import RowKind
 from ...data import SampleRef
 from ...data.content import have_different_inputs
@@ -25,7 +26,6 @@ from ..findings.base.editor import UNUSED_EDITS, Pair, RepairImages
 from ..findings.base.work import StepWork
 from ..findings.editing.class_probe import ClassProbe
 from ..findings.editing.tiles import TILE_SIDE_PIXELS
-from ..findings.first_pass.duplicates import make_thumbnail
 from ..findings.first_pass.image_properties import describe_scores
 from ..findings.first_pass.work import look_up_prediction
 from ..findings.replay import FindingReplay

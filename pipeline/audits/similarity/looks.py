@@ -12,10 +12,9 @@ from sklearn.decomposition import PCA
 from sklearn.preprocessing import normalize
 
 from ...analysis.statistics.classifications import NO_CLASS, read_matrix
-from ...analysis.statistics.units import ImageName, list_image_names
+from ...analysis.statistics.units import ImageName, format_image_ids, list_image_names
 from ...errors import UsageError
 from ..findings.base.step_runner import Session
-from ..findings.image_rows import format_image_ids
 from ..findings.locating.plan import MIN_IMAGE_SIDE
 from ..findings.networks.features import DEFAULT_ENCODER, load_encoder
 from .build import run_step

@@ -16,11 +16,11 @@ from sklearn.ensemble import ExtraTreesClassifier
 from sklearn.model_selection import PredefinedSplit, cross_val_predict
 from sklearn.tree import DecisionTreeClassifier
 
+from ...analysis.duplicates import THUMBNAIL_SIDE
 from ...analysis.statistics.class_metrics import estimate_balanced_accuracy
 from ...analysis.statistics.intervals import Interval, estimate_mean
 from ...analysis.statistics.units import ImageName
 from ...data.parsing.ordered_columns import parse_ordered_column
-from ..findings.first_pass.duplicates import THUMBNAIL_SIDE
 from ..findings.rows import FAMILYWISE_ALPHA
 from .accuracy import LabelledImages
 from .group_kinds import format_cell, read_metadata_columns

@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from ...analysis.statistics.classifications import NO_CLASS
+from ...analysis.statistics.units import format_image_ids
 from ...core.storage import Storage
 from ...data.classes.class_matching import N_IMAGENET_CLASSES
 from ...data.packers.column_names import MAX_NAMED_CLASSES
@@ -18,7 +19,6 @@ from ...data.shards import Shards
 from ...models import Model
 from ...models.prediction_table import TableModel
 from ...studies.base.work.class_matching import match_classes, read_dataset_names
-from ..findings.image_rows import format_image_ids
 from ..predictions.images import list_images
 
 FIRST_UNMATCHED_LABEL = MAX_NAMED_CLASSES

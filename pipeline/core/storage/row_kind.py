@@ -9,6 +9,16 @@ import pyarrow as pa
 STORED_STUDY_NAMES = {"findings": "evidence", "undesirable": "masks"}
 """What stored files and cache keys call a study, if not by its own name. These must not change."""
 
+WEIGHTS_DIGITS = 8
+"""The column `weights` holds so many digits of the hash of a model's weights."""
+
+SCORE_COLUMNS = {
+    "class_log_odds": pa.list_(pa.float32()),
+    # For a model with independent labels: 1 or 0 for each output, or -1 if the truth is unknown.
+    "truth": pa.list_(pa.int8()),
+}
+"""The columns from which the metrics beyond the accuracy are computed."""
+
 
 @dataclass(frozen=True)
 class RowKind:

@@ -1,5 +1,6 @@
-"""Put counts and lists into messages."""
+"""Put counts, lists and names into messages."""
 
+import re
 from collections.abc import Sequence
 
 
@@ -25,3 +26,8 @@ def format_subject(count: int, plural: str, verb: str) -> str:
     """
     singular_verb = {"are": "is", "have": "has"}[verb]
     return f"{format_count(count, plural)} {singular_verb if count == 1 else verb}"
+
+
+def quote_class_name(name: str) -> str:
+    """Quote a name such as "goldfish (1)" without its index, which would read as a count."""
+    return "“" + re.sub(r" \(\d+\)$", "", name) + "”"

@@ -1,6 +1,5 @@
 """Put the results of tests into sentences, for the terminal, the report, trackers and Python."""
 
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -42,11 +41,6 @@ class Wording:
     caption: str
     advice: str = DEFAULT_ADVICE
     headline: str = "The model relies on {what} to predict {name}"
-
-
-def quote_class_name(name: str) -> str:
-    """Quote a name such as "goldfish (1)" without its index, which would read as a count."""
-    return "“" + re.sub(r" \(\d+\)$", "", name) + "”"
 
 
 def format_percent(

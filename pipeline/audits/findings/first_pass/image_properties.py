@@ -8,6 +8,7 @@ from scipy import ndimage
 from torch import Tensor
 from torch.nn.functional import adaptive_avg_pool1d
 
+from ....analysis.duplicates import make_thumbnail
 from ....analysis.statistics.classifications import UNKNOWN, convert_to_log_odds
 from ....data.decoding.dicom_columns import read_dicom_columns
 from ....data.decoding.images import open_image, read_image_size
@@ -15,7 +16,6 @@ from ....data.packers.list_labels import UNKNOWN_LABELS_FIELD
 from ....data.sample_columns import parse_columns
 from ....inference.players import View
 from ....studies.base.work import Row, Work
-from .duplicates import make_thumbnail
 
 MAX_EMBEDDING_SIZE = 2048
 

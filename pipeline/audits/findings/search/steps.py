@@ -14,8 +14,15 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ....analysis.duplicates import find_stored_copies, read_grey_picture
 from ....analysis.report.image_reader import RunImageReader
-from ....analysis.statistics.units import COPIES_PATH, Units, iter_image_names, save_groups
+from ....analysis.statistics.units import (
+    COPIES_PATH,
+    Units,
+    format_image_ids,
+    iter_image_names,
+    save_groups,
+)
 from ....core.storage import RunDir, rewrite
 from ....data import build_dataset
 from ....data.listings import share_listings
@@ -36,13 +43,7 @@ from ..cues.screening import (
     run_trials,
 )
 from ..cues.trial_images import MAX_IMAGES_OF_OTHER_CLASSES
-from ..first_pass.duplicates import find_stored_copies, read_grey_picture
-from ..image_rows import (
-    format_image_ids,
-    get_description_fingerprint,
-    mark_sampled,
-    read_images,
-)
+from ..image_rows import get_description_fingerprint, mark_sampled, read_images
 from ..locating.phrases import convert_to_phrase, names_an_object
 from ..locating.plan import MIN_IMAGE_SIDE, ObjectSearch, attach_objects, build_step_input
 from ..locating.table import save_box_table

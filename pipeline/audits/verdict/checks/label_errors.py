@@ -3,13 +3,13 @@
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from ....analysis.duplicates import find_conflicting_copies
 from ....analysis.report.tables import Table
 from ....analysis.statistics.classifications import read_matrix
 from ....analysis.statistics.intervals import estimate_proportion
 from ....analysis.statistics.label_errors import rank_label_errors
 from ....analysis.statistics.units import ImageName
 from ....core.system.counts import format_count, format_subject
-from ...findings.first_pass.duplicates import find_conflicting_copies
 from ..measurements import Measurements
 from ..statements import Statement
 from .base import N_PICTURES, Check, CheckResult, Example, Gallery, Picture, Problem, needs_labels

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from PIL import Image, ImageEnhance, ImageOps
 
-from pixel_quorum.audits.findings.first_pass.duplicates import group_duplicates, make_thumbnail
+from pixel_quorum.analysis.duplicates import group_duplicates, make_thumbnail
 from tests.support.pets import draw_pet
 
 

@@ -18,12 +18,11 @@ from scipy import fft, ndimage
 from scipy.cluster.hierarchy import DisjointSet
 from scipy.spatial import KDTree
 
-from ....analysis.copies.pictures import read_picture
-from ....analysis.copies.search import are_copies
-from ....analysis.report.image_reader import RunImageReader
-from ....analysis.statistics.units import ImageName, list_image_names, number_values
-from ....core.storage import RunDir
-from ..image_rows import format_image_ids
+from ..core.storage import RunDir
+from .copies.pictures import read_picture
+from .copies.search import are_copies
+from .report.image_reader import RunImageReader
+from .statistics.units import ImageName, format_image_ids, list_image_names, number_values
 
 THUMBNAIL_SIDE = 16
 THUMBNAIL_BYTES = 3 * THUMBNAIL_SIDE**2
