@@ -86,8 +86,8 @@ def main(config: FindingsConfig) -> None:
 def _read_run_settings(out: str, method: str | None) -> dict[str, Any]:
     """Return the settings of the last evaluation or audit, or of the last one with a method."""
     from pixel_quorum.audits.findings.rows import EVIDENCE
+    from pixel_quorum.audits.predictions.table_model import NEEDS_NETWORK, is_prediction_table
     from pixel_quorum.core.storage import RunDir
-    from pixel_quorum.models.prediction_table import NEEDS_NETWORK, is_prediction_table
     from pixel_quorum.runtime.verification import read_last_accepted_settings
     from pixel_quorum.studies.base import load_row_kinds
 

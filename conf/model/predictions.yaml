@@ -1,3 +1,3 @@
 # A table of predictions, which audit and reevaluate judge without the network. Example: model=predictions.csv
-_target_: pixel_quorum.models.prediction_table.PredictionTable
+_target_: pixel_quorum.audits.predictions.table_model.PredictionTable
 name: ???

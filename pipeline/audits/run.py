@@ -107,8 +107,8 @@ class _Audit:
         settings = self.settings
         with collect_warnings(*SETUP_LOGGERS) as warnings:
             model = session.load_model(settings)
-            from ..models.prediction_table import TableModel
             from .evidence.build import build, choose_masking
+            from .predictions.table_model import TableModel
             from .verdict.steps import (
                 build_table_work,
                 check_renamed_folders,

@@ -58,6 +58,11 @@ MOVED_TO_BENCHMARKS = {
     f"pixel_quorum.attribution.searches.{name}": f"benchmarks.attribution.other_searches.{name}"
     for name in ("beam.Beam", "joint.Joint", "windowed.Windowed")
 }
+MOVED_TO_AUDITS = {
+    "pixel_quorum.models.prediction_table.PredictionTable": (
+        "pixel_quorum.audits.predictions.table_model.PredictionTable"
+    )
+}
 
 _ROBUST = "pixel_quorum.attribution.methods.robust.Robust"
 _GREEDY = {"_target_": "pixel_quorum.attribution.searches.greedy.Greedy"}
@@ -112,7 +117,8 @@ def upgrade_components(tree: Any) -> Any:
 
 def _upgrade_component(node: dict[str, Any]) -> dict[str, Any]:
     node = _leave_former_package(node)
-    if moved := MOVED_TO_BENCHMARKS.get(str(node.get("_target_"))):
+    target = str(node.get("_target_"))
+    if moved := MOVED_TO_BENCHMARKS.get(target) or MOVED_TO_AUDITS.get(target):
         node["_target_"] = moved
     if node.get("_target_") == _ROBUST and "memory" in node:  # Only the earlier search had it.
         node["_target_"] = "pixel_quorum.migrations.robust_search.EarlierRobust"

@@ -1,8 +1,7 @@
 """Load networks and wrap them in a `Model`: a classifier in eval mode with its preprocessing.
 
 Loaders, which the setting `model` chooses from:
-    timm, torchvision, transformers, clip, dual_encoder, own_network, functions, onnx_file,
-    prediction_table.
+    timm, torchvision, transformers, clip, dual_encoder, own_network, functions, onnx_file.
 Steps that the loaders share:
     weight_files, recorded_options, loading, examination, sources, conv_fusion.
 Networks that are not classifiers, which `questions` makes look like classifiers:

@@ -19,7 +19,6 @@ from ..core.system.fact_lines import print_facts
 from ..data.shards import Shards
 from ..errors import UsageError
 from ..models import Model
-from ..models.prediction_table import TableModel
 from ..studies.base.catalogue import find_study, get_study_name
 from ..studies.base.registry import build_checks
 from ..studies.base.work import Work, match_dataset
@@ -115,7 +114,7 @@ def check_labels(
         return LabelCheck()
     data, model, classes = match_dataset(settings, data, model)
     # All rows of a table were compared with the labels on reading.
-    is_table = isinstance(model, TableModel)
+    is_table = not model.has_network
     match = {} if is_table else {"labels": describe_match(data, model, classes)}
     if mode == "skip":
         return LabelCheck(facts=match if data.has_own_names else {})

@@ -21,7 +21,6 @@ from ..data.shards import Shards
 from ..errors import UsageError
 from ..models import Model
 from ..models.missing_settings import ask_for_missing, ask_for_resized_side
-from ..models.prediction_table import TableModel
 from ..models.sources import has_own_head
 from ..studies.base import load_row_kinds
 from ..studies.base.work import match_dataset
@@ -39,7 +38,7 @@ def require_statements(
     A resumed run keeps what it has recorded. A command that judges the model looks for subjects by
     its own evidence.
     """
-    if settings["label_check"] == "skip" or isinstance(model, TableModel):
+    if settings["label_check"] == "skip" or not model.has_network:
         return False
     is_trained, has_classes = (
         settings["model"].get("weights") != "random",

@@ -11,6 +11,7 @@ import pyarrow as pa
 
 from ..analysis.statistics.units import list_image_names
 from ..audits.findings.manifest import read_manifest
+from ..audits.predictions.table_model import is_prediction_table
 from ..audits.repair.result import REPAIRS_DIRECTORY
 from ..audits.repair.retests import (
     Checkpoint,
@@ -28,7 +29,6 @@ from ..audits.verdict.results import build_verdict
 from ..core.storage import Storage
 from ..core.storage.provenance import StoredSettings, choose_most_complete
 from ..data.moving import MovedFiles
-from ..models.prediction_table import is_prediction_table
 from ..runtime.config.job_schemas import ReevaluateConfig
 from ..runtime.run.session import RunSession
 from ..runtime.run.stopping import listen_for_stop

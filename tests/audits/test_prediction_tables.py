@@ -8,10 +8,10 @@ import pytest
 from PIL import Image
 from scipy.special import softmax
 
+from pixel_quorum.audits.predictions.table_model import PredictionTable
 from pixel_quorum.audits.verdict.prediction_import import import_predictions
 from pixel_quorum.data.unpacked import Images
 from pixel_quorum.errors import UsageError
-from pixel_quorum.models.prediction_table import PredictionTable
 
 NAMES = ["ant", "bee", "wasp"]
 LABEL_N = np.arange(30) % 3

@@ -14,9 +14,9 @@ from ...core.storage import RunDir
 from ...data import build_dataset
 from ...errors import UsageError
 from ...models import Model
-from ...models.prediction_table import NEEDS_NETWORK, TableModel
 from ...studies.base.work import load_configured_model, open_dataset_for_model
 from ...studies.base.work.costs import WorkCosts
+from ..predictions.table_model import NEEDS_NETWORK, TableModel
 from .annotations.locator import ObjectLocator
 from .base.editor import Editor
 from .base.work import GroupCosts, GroupWork, StepWork

@@ -19,7 +19,6 @@ from ...data import build_dataset
 from ...data.identities import NO_IDENTITY
 from ...errors import UsageError
 from ...models import Model
-from ...models.prediction_table import NEEDS_NETWORK, is_prediction_table
 from ...runtime.run.session import RunSession
 from ...studies.base import AggregationOptions
 from ...studies.base.work.loading import build_model_loader
@@ -27,6 +26,7 @@ from ..findings.base.editor import UNUSED_EDITS
 from ..findings.base.step_runner import Session
 from ..findings.effects.paired import MIN_PAIRS
 from ..findings.results import AnyFinding
+from ..predictions.table_model import NEEDS_NETWORK, is_prediction_table
 from ..verdict.remedies import MAX_REFIT_CLASSES
 from ..verdict.results import Verdict, build_verdict
 from .balanced_fit import FIELD_ANCHORS, BalancedSearch

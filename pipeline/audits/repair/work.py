@@ -20,7 +20,6 @@ from ...data.encoding import encode_png
 from ...inference.game.session import EngineCoroutine
 from ...inference.players import View
 from ...models.outputs import NON_FINITE_LOGITS_MESSAGE, describe_non_finite_logits
-from ...models.prediction_table import TableModel
 from ...studies.base.work import Row
 from ..findings.base.editor import UNUSED_EDITS, Pair, RepairImages
 from ..findings.base.work import StepWork
@@ -30,6 +29,7 @@ from ..findings.first_pass.image_properties import describe_scores
 from ..findings.first_pass.work import look_up_prediction
 from ..findings.replay import FindingReplay
 from ..findings.rows import METHOD
+from ..predictions.table_model import TableModel
 from .plan import Edit, PlannedImage, get_class, has_label
 from .rows import REPAIR
 

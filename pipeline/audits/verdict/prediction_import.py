@@ -30,7 +30,6 @@ from ...data.shards import Shards
 from ...data.unpacked import Images
 from ...errors import UsageError
 from ...models import Model
-from ...models.prediction_table import PredictionTable
 from ...studies.base.work.class_matching import match_classes, read_dataset_names
 from ..predictions import images as row_problems
 from ..predictions.cells import read_cells
@@ -42,6 +41,7 @@ from ..predictions.columns import (
 )
 from ..predictions.images import NamedRows, RowMatch, find_named_rows, match_rows
 from ..predictions.recognition import MIN_COPY_AGREEMENT, DatasetClasses, check_scores_have_classes
+from ..predictions.table_model import PredictionTable
 from .audit_setup import TRUE_LABELS_DOUBT
 from .requested_images import FIRST_UNMATCHED_LABEL, read_output_labels
 

@@ -17,9 +17,9 @@ from ...data.packers.column_names import MAX_NAMED_CLASSES
 from ...data.sample_columns import read_columns
 from ...data.shards import Shards
 from ...models import Model
-from ...models.prediction_table import TableModel
 from ...studies.base.work.class_matching import match_classes, read_dataset_names
 from ..predictions.images import list_images
+from ..predictions.table_model import TableModel
 
 FIRST_UNMATCHED_LABEL = MAX_NAMED_CLASSES
 """The classes of the data that match no output of the model are numbered from here."""

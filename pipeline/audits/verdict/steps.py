@@ -14,7 +14,6 @@ from ...data.identities import NO_IDENTITY, Identities, read_identities
 from ...data.shards import Shards
 from ...errors import UsageError
 from ...models import Model
-from ...models.prediction_table import TableModel, is_prediction_table
 from ...runtime.run.session import RunSession
 from ...studies.base import AggregationOptions
 from ...studies.base.work import Work
@@ -30,6 +29,7 @@ from ..findings.results import NOT_SEARCHED, StoredFindings, load_findings
 from ..findings.rows import EVIDENCE
 from ..findings.search.step_settings import build_step_settings
 from ..findings.search.steps import FIRST_STEPS, LAST_STEPS, TEST_STEPS, Search, Step
+from ..predictions.table_model import TableModel, is_prediction_table
 from ..similarity.build import select_images
 from ..similarity.leaks import search_leaks
 from ..similarity.looks import find_looks

@@ -14,8 +14,8 @@ from ....inference.engine import ObjectRows, Request
 from ....inference.engine.device import to_device
 from ....inference.game.session import EngineCoroutine
 from ....inference.players import View
-from ....models.prediction_table import TableModel
 from ....studies.base.work import Row, Work
+from ...predictions.table_model import TableModel
 from ..base.work import StepWork
 from ..editing.cells import pool_to_cells, upsample_grid
 from ..editing.class_probe import ClassProbe, compute_log_odds

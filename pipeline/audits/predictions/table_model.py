@@ -13,13 +13,13 @@ import pyarrow.parquet as pq
 import torch
 from torch import Tensor, nn
 
-from ..core.components.limits import check_limits, one_of, setting
-from ..core.facts import Fact
-from ..errors import UsageError
-from .classifier_head import BodyAndHead
-from .model import Model
-from .preprocessing import build_resize_config
-from .settings import Device, Plugins
+from ...core.components.limits import check_limits, one_of, setting
+from ...core.facts import Fact
+from ...errors import UsageError
+from ...models import Model
+from ...models.classifier_head import BodyAndHead
+from ...models.preprocessing import build_resize_config
+from ...models.settings import Device, Plugins
 
 VIEW_SIZE = (3, 224, 224)
 """The size at which the whole images are described and shown."""
