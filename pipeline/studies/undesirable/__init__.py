@@ -14,7 +14,8 @@ Terms:
     phi: The percentage of the residual that a mask removes (eq. 8 of the paper):
         100 * (residual before - residual after) / residual before.
 
-`work` computes the rows of one image. `statistics`, `section` and `study` summarise a run.
+`work` computes the rows of one image, after `checks` has tested it and `costs` has estimated it.
+`statistics`, `section` and `study` summarise a run.
 
 In shape suffixes, c counts the cells of a mask, and n the images of a run.
 """

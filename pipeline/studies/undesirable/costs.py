@@ -6,9 +6,7 @@ from typing import Any
 from ...inference.masking import count_gradient_tokens
 from ..base.work import RequestedRows
 from ..base.work.costs import WorkCosts
-from .controls import (
-    build_greedy_control,
-)
+from .controls import build_greedy_control
 from .work import MasksWork
 
 TYPICAL_MASK_AREA = 0.02

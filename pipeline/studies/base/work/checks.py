@@ -43,7 +43,7 @@ class WorkChecks[StudyWork: Work]:
         """
 
     def check_model_files(self) -> list[ModelFiles]:
-        """Match any such files with the images, or raise UsageError. Only the driver calls this."""
+        """Match any `ModelFiles` with the images, or raise UsageError. Only the driver asks."""
         return []
 
     def describe_inputs(self) -> list[str]:
@@ -62,9 +62,8 @@ class WorkChecks[StudyWork: Work]:
     def needs_labels(self) -> bool:
         """Whether a row depends on the output for which a label stands."""
         metrics = self.work.metrics.values()
-        return self.work.target == "label" or any(
-            MetricTraits(metric).reads_labels for metric in metrics
-        )
+        reads_labels = any(MetricTraits(metric).reads_labels for metric in metrics)
+        return self.work.target == "label" or reads_labels
 
     def check_labels(self, refs: Iterable[SampleRef]) -> None:
         """Warn if needed labels have classes without an output, and check that labels exist.
