@@ -6,15 +6,16 @@ command in `out`. That command finds its rows, and reports as after a single run
 any row that is missing or outdated, so its table is never based on a part of the images.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
 from ..core.components import compute_fingerprint
-from ..core.components.options import Settings, read_options
+from ..core.components.options import Settings
 from ..core.storage import RunDir, Storage
 from ..core.storage.rewrite import discard_rows
 from ..core.storage.scope import load_last_scope, was_joined_last
@@ -22,19 +23,9 @@ from ..core.storage.task_directories import TASKS_FOLDER, locate_task
 from ..data import build_dataset
 from ..errors import RunError, UsageError
 from ..runtime.run.reuse.lock import Lock
-from ..runtime.run.settings import RunOptions
 from .joining import JoinResult, join_runs
 from .joining.records import KeysByShard
 from .rows import CURVES
-
-
-@dataclass(frozen=True)
-class _TaskOptions:
-    """The settings that differ between a command and its tasks."""
-
-    out: str
-    dataset: Settings
-    tracking: Settings
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,19 +34,22 @@ class TaskArray:
 
     Attributes:
         name: Keeps the tasks apart from those of other settings or code with the same `out`.
+        plugins: The packages whose classes the copied rows may name.
+        wait_s: How long to wait for the lock of a directory.
     """
 
     name: str
     n_tasks: int
+    plugins: Sequence[str]
+    wait_s: float
 
-    def narrow_settings(self, task: int, settings: Settings) -> Settings:
+    def narrow_settings(self, task: int, settings: Mapping[str, Any]) -> Settings:
         """Return the settings of a task. Only the last job can judge the share of failed rows."""
-        options = read_options(_TaskOptions, settings)
         return {
             **settings,
-            "out": self._locate_task(task, options.out),
-            "dataset": {**options.dataset, "slice": f"{task}/{self.n_tasks}"},
-            "tracking": {**options.tracking, "mode": "disabled"},
+            "out": self._locate_task(task, settings["out"]),
+            "dataset": {**settings["dataset"], "slice": f"{task}/{self.n_tasks}"},
+            "tracking": {**settings["tracking"], "mode": "disabled"},
             "max_failed": 1.0,
         }
 
@@ -77,7 +71,7 @@ class TaskArray:
             if _has_rows(out) and not _has_rows(directory):
                 wanted = {shard: pa.array(keys) for shard, keys in samples.items()}
                 with suppress(RunError):  # The task computes whatever could not be copied.
-                    _copy_rows([out], directory, cells[0], wanted)
+                    self._copy_rows([out], directory, wanted)
         return has_error or bool(samples_by_out)
 
     @contextmanager
@@ -87,10 +81,10 @@ class TaskArray:
         for out in outs:
             directories = [self._locate_task(task, out) for task in range(self.n_tasks)]
             for directory in filter(_has_rows, directories):
-                _discard_unrequested_rows(directory, cells[0])
+                _discard_unrequested_rows(directory, self.wait_s)
             if sources := list(filter(_has_rows, directories)):
                 try:
-                    print(_copy_rows(sources, out, cells[0]).format_summary(), flush=True)
+                    print(self._copy_rows(sources, out).format_summary(), flush=True)
                 except UsageError as error:
                     advice = "With again=true, `submit` lets every task check its rows once more."
                     raise UsageError(f"{error} {advice}") from None
@@ -103,24 +97,22 @@ class TaskArray:
                     storage.fs.rmdir(storage.path(TASKS_FOLDER, self.name))
                     storage.fs.rmdir(storage.path(TASKS_FOLDER))
 
+    def _copy_rows(
+        self, sources: Sequence[str], out: str, samples: KeysByShard | None = None
+    ) -> JoinResult:
+        """Join directories into `out`, where their rows replace those of older code or images."""
+        return join_runs(
+            out, sources, self.plugins, overwrite=True, samples=samples, wait_s=self.wait_s
+        )
+
     def _locate_task(self, task: int, out: str) -> str:
         return locate_task(out, self.name, task, self.n_tasks)
 
 
-def _copy_rows(
-    sources: Sequence[str], out: str, settings: Settings, samples: KeysByShard | None = None
-) -> JoinResult:
-    """Join directories into `out`, where their rows replace those of older code or images."""
-    options = read_options(RunOptions, settings)
-    return join_runs(
-        out, sources, options.plugins, overwrite=True, samples=samples, wait_s=options.lock.wait_s
-    )
-
-
-def _discard_unrequested_rows(directory: str, settings: Settings) -> None:
+def _discard_unrequested_rows(directory: str, wait_s: float) -> None:
     """Remove the rows that a task has copied but not checked, since `out` may have newer ones."""
     run = RunDir(directory, CURVES)
-    with Lock(run, wait_s=read_options(RunOptions, settings).lock.wait_s):
+    with Lock(run, wait_s=wait_s):
         scope = load_last_scope(run, CURVES)
         entries = scope.entries if scope and not was_joined_last(run) else ()
         requested = [x for entry in entries for x in entry.settings.fingerprints.values()]

@@ -108,6 +108,10 @@ class Command:
         settings.pop("sweep", None)  # Only the code that runs a sweep reads this setting.
         return settings
 
+    def read_config(self, settings: Mapping[str, Any]) -> Any:
+        """Convert composed settings to a frozen instance of the schema."""
+        return read_options(self.schema, settings)
+
     def parse(self, arguments: Sequence[str], *, here: bool = True) -> Sweep:
         """Read a whole command line without running it. Without `-m`, the result has one cell."""
         arguments = unpack_functions(arguments)
@@ -282,22 +286,17 @@ def entry_point(
         register_schema(name, schema, group="schema")
 
     def build_command(main: Callable[..., None]) -> Command:
-        job = _build_job(main, schema)
-        return Command(name, schema, job, translate, sweep, positional_setting)
+        parameters = inspect.signature(main).parameters
+
+        @wraps(main)
+        def job(settings: dict[str, Any]) -> None:
+            arguments = {"config": command.read_config(settings), "settings": settings}
+            main(**{parameter: arguments[parameter] for parameter in parameters})
+
+        command = Command(name, schema, job, translate, sweep, positional_setting)
+        return command
 
     return build_command
-
-
-def _build_job(main: Callable[..., None], schema: type) -> Callable[[dict[str, Any]], None]:
-    """Return a function that parses a command's settings, and calls `main` with what it takes."""
-    parameters = inspect.signature(main).parameters
-
-    @wraps(main)
-    def job(settings: dict[str, Any]) -> None:
-        arguments = {"config": read_options(schema, settings), "settings": settings}
-        main(**{name: arguments[name] for name in parameters})
-
-    return job
 
 
 def _use_places_of(cells: Sequence[Mapping[str, Any]]) -> AbstractContextManager[None]:
