@@ -51,6 +51,7 @@ def main(config: CheckConfig, settings: dict[str, Any]) -> None:
     from pixel_quorum.preflight.checks import check_model_and_data
     from pixel_quorum.preflight.label_check import needs_class_order, resolve_facts
     from pixel_quorum.preflight.mixed_precision import check_precision
+    from pixel_quorum.preflight.options import CheckOptions
     from pixel_quorum.preflight.sampling import draw_from_all_classes
     from pixel_quorum.runtime.run.session import RunSession
     from pixel_quorum.runtime.run.settings import EngineOptions, ModelOptions
@@ -59,19 +60,20 @@ def main(config: CheckConfig, settings: dict[str, Any]) -> None:
     from pixel_quorum.studies.base.statement import state_work
     from pixel_quorum.studies.base.work import build_methods, match_dataset
 
+    check_options = CheckOptions.from_settings(settings)
     gaps, measured, refusal, needs_labels = {}, {}, None, True
     with RunSession("curves", StopSignal(), record=lambda *_: None) as session:
         engine = EngineOptions(precision=config.engine.precision)
         options = ModelOptions(model=config.model, engine=engine, plugins=config.plugins)
         model = session.model.load(options, choose_device())
-        data, model, _ = match_dataset(settings, build_dataset(settings), model)
+        data, model, _ = match_dataset(check_options.matching, build_dataset(settings), model)
         print(state_images(data)[0], flush=True)
         answer = build_from_settings(settings, "answer") if config.answer else None
         check_answer_fits_model(answer, model)
         try:
             evaluation, work = check_main_job(settings, session, list_optional_methods())
             settings = {**settings, "methods": evaluation["methods"]}
-            needs_labels = needs_class_order(evaluation, work)
+            needs_labels = needs_class_order(check_options, work)
             print(state_work(evaluation, work).format_text(), end="\n\n", flush=True)
             for scoring in cast("CurvesWork", work).scorings:
                 gaps |= dict.fromkeys(scoring.metric_list.describe_gaps())
@@ -96,7 +98,7 @@ def main(config: CheckConfig, settings: dict[str, Any]) -> None:
         target=config.target,
     )
     try:
-        result = resolve_facts(settings, model, data, needs_labels=needs_labels)
+        result = resolve_facts(check_options, model, data, needs_labels=needs_labels)
     except UsageError as error:  # The rest of the report would rest on a guess.
         raise refusal or error from None
     report.facts |= result.facts | {name: fact.text for name, fact in measured.items()}

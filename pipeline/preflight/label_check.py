@@ -19,7 +19,6 @@ from ..core.system.fact_lines import print_facts
 from ..data.shards import Shards
 from ..errors import UsageError
 from ..models import Model
-from ..studies.base.catalogue import find_study, get_study_name
 from ..studies.base.registry import build_checks
 from ..studies.base.work import Work, match_dataset
 from ..studies.base.work.class_matching import describe_match, describe_surplus_classes
@@ -28,6 +27,7 @@ from .classified_sample import ClassifiedSample
 from .input_scale import describe_other_normalisation, describe_wrong_scale
 from .label_agreement import IMAGES_PER_STEP, Alternative, find_better_setup
 from .label_shift import find_shift
+from .options import CheckOptions
 from .unstated import iter_stored_setups, require_statements
 
 logger = logging.getLogger(__name__)
@@ -78,65 +78,61 @@ class LabelCheck:
             logger.warning("%s", self.question)
 
 
-def needs_class_order(settings: Mapping[str, Any], work: Work) -> bool:
+def needs_class_order(options: CheckOptions, work: Work) -> bool:
     """Check whether the rows or a verdict read labels, or whether the target is a class's name."""
-    target = str(settings.get("target", "prediction"))
+    target = str(options.matching.target)
     is_named = target != "prediction" and not (target.isdigit() or parse_rank(target))
-    return build_checks(work).needs_labels or is_named or _judges_model(settings)
+    return build_checks(work).needs_labels or is_named or options.judges_model
 
 
 def resolve_facts(
-    settings: Mapping[str, Any], model: Model, data: Shards, *, needs_labels: bool
+    options: CheckOptions, model: Model, data: Shards, *, needs_labels: bool
 ) -> LabelCheck:
     """Check a command's set-up, with regard to its selection and to its run directory."""
-    judges_model = _judges_model(settings)
-    has_unused_defaults = require_statements(settings, model, data, judges_model=judges_model)
-    result = check_labels(settings, model, data, needs_labels=needs_labels)
+    has_unused_defaults = require_statements(options, model, data)
+    result = check_labels(options, model, data, needs_labels=needs_labels)
     if (result.stops or result.misfit) and data.keys is not None:
         # A list of keys may select the model's mistakes, on which any change is an improvement.
-        result = check_labels(settings, model, replace(data, keys=None), needs_labels=needs_labels)
+        result = check_labels(options, model, replace(data, keys=None), needs_labels=needs_labels)
     # A verdict is a gate, so what an earlier command was allowed to do does not carry over.
-    is_objection = (result.stops or result.misfit) and not judges_model
-    if is_objection and _was_overruled(settings["out"], model, data):
-        settings = {**settings, "label_check": "warn"}
-        result = check_labels(settings, model, data, needs_labels=needs_labels)
+    is_objection = (result.stops or result.misfit) and not options.judges_model
+    if is_objection and _was_overruled(options.out, model, data):
+        options = replace(options, mode="warn")
+        result = check_labels(options, model, data, needs_labels=needs_labels)
     if result.misfit and not result.alternative:  # Such labels do not settle the kind of output.
-        require_statements(settings, model, replace(data, class_outputs=[]), judges_model=False)
+        options = replace(options, judges_model=False)
+        require_statements(options, model, replace(data, class_outputs=[]))
     return replace(result, has_unused_defaults=has_unused_defaults)
 
 
 def check_labels(
-    settings: Mapping[str, Any], model: Model, data: Shards, *, needs_labels: bool = False
+    options: CheckOptions, model: Model, data: Shards, *, needs_labels: bool = False
 ) -> LabelCheck:
     """Test the facts that are needed. `needs_labels` says whether that includes the class order."""
-    mode = settings["label_check"]
-    if settings.get("answer") or model.output == "scalar":
+    if not options.matching.explains_classes or model.output == "scalar":
         return LabelCheck()
-    data, model, classes = match_dataset(settings, data, model)
+    data, model, classes = match_dataset(options.matching, data, model)
     # All rows of a table were compared with the labels on reading.
     is_table = not model.has_network
     match = {} if is_table else {"labels": describe_match(data, model, classes)}
-    if mode == "skip":
+    if options.mode == "skip":
         return LabelCheck(facts=match if data.has_own_names else {})
     if is_table:
         result = LabelCheck(question=describe_surplus_classes(data, model), stops=True)
     else:
-        sample = ClassifiedSample(model, data, settings.get("threshold"))
-        # Labels are kept at the user's wish, and the accuracy then depends on them.
-        result = _measure(settings, sample, needs_labels=needs_labels, keeps_labels=mode == "warn")
+        sample = ClassifiedSample(model, data, options.threshold)
+        result = _measure(options, sample, needs_labels=needs_labels)
         if result.misfit:
             result = replace(result, facts={"labels": f"They are not used. {result.misfit}"})
         elif len(sample) or sample.size_by_label:
             result = replace(result, facts=match | _describe_accuracy(sample))
-    return replace(result, stops=result.stops and bool(result.question) and mode == "stop")
+    return replace(result, stops=result.stops and bool(result.question) and options.mode == "stop")
 
 
-def _measure(
-    settings: Mapping[str, Any], sample: ClassifiedSample, *, needs_labels: bool, keeps_labels: bool
-) -> LabelCheck:
+def _measure(options: CheckOptions, sample: ClassifiedSample, *, needs_labels: bool) -> LabelCheck:
     """Classify a sample, and decide the order of the classes and then the preprocessing."""
-    model, judges_model = sample.model, _judges_model(settings)
-    is_untrained = settings["model"].get("weights") == "random"
+    model, judges_model = sample.model, options.judges_model
+    is_untrained = options.is_untrained
     misfit = doubts.describe_impossible_labels(
         sample, counts_classes=judges_model or not is_untrained
     )
@@ -148,8 +144,8 @@ def _measure(
         return LabelCheck(question=question, stops=True)
     inputs = sample.list_inputs()
     swapped_colours = "" if is_untrained or misfit else doubts.doubt_colours(sample)
-    better = None if is_untrained or misfit else _find_alternative(settings, sample)
-    if not (better or misfit) and settings.get("target") == "label":
+    better = None if is_untrained or misfit else _find_alternative(options, sample)
+    if not (better or misfit) and options.explains_labels:
         misfit = "" if is_untrained and len(sample) else _describe_unknown_people(sample)
     if not (is_untrained or misfit):
         misfit = doubts.doubt_order(
@@ -165,12 +161,12 @@ def _measure(
 
     result = LabelCheck(alternative=better, stops=True)
     if misfit:
-        is_question = needs_labels or keeps_labels
+        # With `warn`, labels are kept at the user's wish, and the accuracy then depends on them.
+        is_question = needs_labels or options.mode == "warn"
         return replace(result, question=misfit) if is_question else replace(result, misfit=misfit)
     # Rows that explain the wrong class are worthless, so less evidence suffices for them.
     is_certain = better and better.is_flawless and better.is_significant
-    explains_labels = settings.get("target") == "label"
-    if better and (better.is_conclusive or (is_certain and explains_labels)):
+    if better and (better.is_conclusive or (is_certain and options.explains_labels)):
         return replace(result, question=f"{better.describe()} {better.fix}")
     if swapped_colours:
         return replace(result, question=swapped_colours)
@@ -181,13 +177,13 @@ def _measure(
     return result
 
 
-def _find_alternative(settings: Mapping[str, Any], sample: ClassifiedSample) -> Alternative | None:
+def _find_alternative(options: CheckOptions, sample: ClassifiedSample) -> Alternative | None:
     """Return the shift, the order or the preprocessing that fits the labels far better, if any."""
     shift, may_have_gaps = find_shift(sample)
     if shift and not may_have_gaps:
         return shift
     # A published release states its own preprocessing.
-    is_release = sample.model.has_imagenet_classes and not settings["model"].get("preprocessing")
+    is_release = sample.model.has_imagenet_classes and not options.has_given_preprocessing
     other = find_better_setup(sample, tries_preprocessing=not is_release)
     return other if shift is None or (other and other.is_conclusive) else shift
 
@@ -200,11 +196,6 @@ def _describe_accuracy(sample: ClassifiedSample) -> dict[str, str]:
     if sample.model.output == "sigmoid":
         counts += ", judged by each label's own sigmoid"
     return {"accuracy": f"{n_correct / len(sample):.3f}; {counts}"}
-
-
-def _judges_model(settings: Mapping[str, Any]) -> bool:
-    """Return whether the command reports how well the model fits the labels, as an audit does."""
-    return find_study(get_study_name(settings)).judges_model
 
 
 def _was_overruled(out: str, model: Model, data: Shards) -> bool:

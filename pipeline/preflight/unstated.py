@@ -5,11 +5,10 @@ give other curves. A value is therefore left open only if it changes no image.
 """
 
 import json
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
-from typing import Any
 
 from ..core.storage import RunDir
 from ..core.storage.provenance import StoredSettings
@@ -24,36 +23,32 @@ from ..models.missing_settings import ask_for_missing, ask_for_resized_side
 from ..models.sources import has_own_head
 from ..studies.base import load_row_kinds
 from ..studies.base.work import match_dataset
+from .options import CheckOptions
 from .sampling import draw_from_all_classes, survey_classes
 
 N_MEASURED_IMAGES = 64
 N_INSPECTED_LABELS = 512
 
 
-def require_statements(
-    settings: Mapping[str, Any], model: Model, data: Shards, *, judges_model: bool
-) -> bool:
+def require_statements(options: CheckOptions, model: Model, data: Shards) -> bool:
     """Raise UsageError for all that is missing, and return whether only unused defaults remain.
 
     A resumed run keeps what it has recorded. A command that judges the model looks for subjects by
     its own evidence.
     """
-    if settings["label_check"] == "skip" or not model.has_network:
+    if options.mode == "skip" or not model.has_network:
         return False
-    is_trained, has_classes = (
-        settings["model"].get("weights") != "random",
-        not settings.get("answer"),
-    )
+    is_trained, has_classes = not options.is_untrained, options.matching.explains_classes
     keys = _list_needed_keys(model, data) if is_trained else []
-    asks_output = is_trained and has_classes and _is_output_open(settings, model, data)
+    asks_output = is_trained and has_classes and _is_output_open(options, model, data)
     question = ask_for_missing(model, keys, asks_output=asks_output) or ask_for_resized_side(model)
     if is_trained:
         question = f"{question} {_ask_about_transparency(model, data)}".strip()
-    output = settings["model"].get("output") or "softmax"
-    stored = iter_stored_setups(settings["out"], model, data) if question else ()
-    if any((setup.model.get("output") or "softmax") == output for setup in stored):
+    stored = iter_stored_setups(options.out, model, data) if question else ()
+    if any((setup.model.get("output") or "softmax") == options.output for setup in stored):
         question = ""
-    subjects = "" if judges_model else ask_for_subjects(data, model.n_classes if has_classes else 0)
+    n_classes = model.n_classes if has_classes else 0
+    subjects = "" if options.judges_model else ask_for_subjects(data, n_classes)
     if question or subjects:
         raise UsageError(f"{question} {subjects}".strip())
     return is_trained and not keys and bool(model.list_unstated_keys())
@@ -105,7 +100,7 @@ def _iter_samples(data: Shards, skipped: Collection[str] = ()) -> Iterator[Sampl
                 yield data.read(replace(drawn.ref, keeps_download=True))
 
 
-def _is_output_open(settings: Mapping[str, Any], model: Model, data: Shards) -> bool:
+def _is_output_open(options: CheckOptions, model: Model, data: Shards) -> bool:
     """Check whether the logits may be independent, although they would get a softmax.
 
     Labels rule that out if every image has only one, and if they cover most of the outputs.
@@ -114,7 +109,7 @@ def _is_output_open(settings: Mapping[str, Any], model: Model, data: Shards) -> 
     is_guess = activation and activation.is_assumed and model.output == "softmax"
     if not is_guess or model.has_imagenet_classes:
         return False
-    data, model, classes = match_dataset(settings, data, model)
+    data, model, classes = match_dataset(options.matching, data, model)
     sizes, drawn = survey_classes(data, model.n_classes)
     members = (image.ref.members for image in islice(drawn, N_INSPECTED_LABELS))
     is_one_field = str(data.label).startswith("json.")

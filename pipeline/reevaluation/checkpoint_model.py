@@ -27,6 +27,7 @@ from ..models.recorded_options import RecordedOptions, format_options
 from ..models.weight_files.remote_files import fetch_checkpoint, localise_model_files
 from ..models.weight_files.weights import split_source
 from ..preflight.label_check import check_labels
+from ..preflight.options import CheckOptions
 from ..studies.base.work import load_configured_model
 from ..studies.base.work.class_matching import (
     INHERITED_NAMES_KEY,
@@ -132,7 +133,8 @@ def _check_against_labels(
     A better preprocessing does not stop the comparison, because it can also offset the bias of a
     degraded checkpoint, which must be judged as a regression.
     """
-    better = check_labels(settings, model, build_dataset(settings), needs_labels=True).alternative
+    options = CheckOptions.from_settings(settings)
+    better = check_labels(options, model, build_dataset(settings), needs_labels=True).alternative
     if better is None or not (better.is_conclusive or better.is_significant):
         return []
     warning = f"{better.describe()} {better.fix}"

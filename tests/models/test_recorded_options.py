@@ -31,6 +31,7 @@ from pixel_quorum.models.timm import TimmModel
 from pixel_quorum.models.torchvision import TorchvisionModel
 from pixel_quorum.models.transformers import TransformersModel
 from pixel_quorum.preflight.label_check import check_labels
+from pixel_quorum.preflight.options import CheckOptions
 from pixel_quorum.reevaluation.checkpoint_model import match_baseline
 from pixel_quorum.runtime.config.shorthands import resolve_shorthand
 from pixel_quorum.studies.base.work import open_dataset_for_model
@@ -212,11 +213,10 @@ def test_labels_are_not_matched_by_a_guess_if_the_recorded_classes_are_unusable(
     (names := tmp_path / "names.txt").write_text("\n".join(NAMES))
     model = build_loader(save(**OPTIONS, **entries)).load()
     data = Images(name="photos", path=str(tmp_path / "photos"))
-    settings = {"label_check": "stop", "model": {}}
-    result = check_labels(settings, model, data, needs_labels=True)
+    result = check_labels(CheckOptions(), model, data, needs_labels=True)
     assert result.stops and "The checkpoint records class" in result.question
     named = replace(data, class_names=str(names))
-    assert not check_labels(settings, model, named, needs_labels=True).stops
+    assert not check_labels(CheckOptions(), model, named, needs_labels=True).stops
 
 
 @pytest.mark.parametrize("suffix", ["pth", "safetensors"])

@@ -21,8 +21,9 @@ from pixel_quorum.errors import UsageError
 from pixel_quorum.models import Model
 from pixel_quorum.models.preprocessing import build_resize_config
 from pixel_quorum.preflight import classified_sample, label_check, sampling
-from pixel_quorum.studies.base.work import match_classes
-from tests.preflight.trained_models import SETTINGS, check_as_release, count_outcomes, read_fix
+from pixel_quorum.preflight.options import CheckOptions
+from pixel_quorum.studies.base.work import MatchOptions, match_classes
+from tests.preflight.trained_models import check_as_release, count_outcomes, read_fix
 from tests.support import pets
 from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
@@ -74,7 +75,7 @@ def save_photos(names=NAMES, count=10) -> Images:
 
 
 def check(model, data, *, needs_labels=True):
-    return label_check.check_labels(SETTINGS, model, data, needs_labels=needs_labels)
+    return label_check.check_labels(CheckOptions(), model, data, needs_labels=needs_labels)
 
 
 def read_outputs(result) -> list[int]:
@@ -292,7 +293,7 @@ def test_two_exchanged_classes_among_twenty_are_found():
 def test_a_few_labels_overrule_wrong_names_if_they_are_explained():
     model, data = build_model(COLOURS[[1, 0]], class_names=NAMES[:2]), save_photos(NAMES[:2], 4)
     result = label_check.check_labels(
-        SETTINGS | {"target": "label"}, model, data, needs_labels=True
+        CheckOptions(matching=MatchOptions(target="label")), model, data, needs_labels=True
     )
     assert read_outputs(result) == [1, 0]
 

@@ -22,6 +22,7 @@ from pixel_quorum.errors import UsageError
 from pixel_quorum.models import Model
 from pixel_quorum.models.preprocessing import build_resize_config
 from pixel_quorum.preflight import label_check
+from pixel_quorum.preflight.options import CheckOptions
 from pixel_quorum.studies.base.work import match_classes
 from tests.preflight.trained_models import read_fix
 from tests.support.commands import run_job_inline
@@ -192,9 +193,7 @@ def check_numbers(folder, network, labels, colours, **settings):
         members |= {f"{number}.png": encode(draw(colour), "PNG"), f"{number}.cls": b"%d" % label}
     data = Shards(name="x", shards=str(write_tar(folder / "x.tar", members)), **settings)
     model = Model(module=network, preprocessing=build_resize_config((3, 16, 16), 0.5, 0.5))
-    return label_check.check_labels(
-        {"label_check": "stop", "model": {}}, model, data, needs_labels=True
-    )
+    return label_check.check_labels(CheckOptions(), model, data, needs_labels=True)
 
 
 @pytest.mark.parametrize(

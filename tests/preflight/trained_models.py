@@ -22,12 +22,12 @@ from pixel_quorum.models import Model
 from pixel_quorum.models.preprocessing import build_resize_config
 from pixel_quorum.models.sources import CHOSEN_RELEASE, assign_sources
 from pixel_quorum.preflight.label_check import check_labels
+from pixel_quorum.preflight.options import CheckOptions
 from pixel_quorum.preflight.preprocessing import NORMALISATIONS
 from tests.support.files import encode, write_tar
 
 SIDE = 8
 KINDS = ("good", "noisy", "undertrained", "imbalanced", "shortcut")
-SETTINGS = {"label_check": "stop", "model": {}}
 CONFIGS = [
     build_resize_config((3, SIDE, SIDE)) | {"mean": (mean * 3)[:3], "std": (std * 3)[:3]}
     for mean, std in NORMALISATIONS.values()
@@ -111,7 +111,7 @@ class Task:
 
 
 def check(model: Model, data: Shards):
-    return check_labels(SETTINGS, model, data, needs_labels=True)
+    return check_labels(CheckOptions(), model, data, needs_labels=True)
 
 
 def check_as_release(model: Model, data: Shards):

@@ -105,14 +105,16 @@ class DriverModel:
             UsageError: If a fact that the results need is wrong, or if nobody has stated it.
         """
         from ...preflight.label_check import LabelCheck, needs_class_order, resolve_facts
+        from ...preflight.options import CheckOptions
 
         if "label_check" not in settings:
             return LabelCheck()
         dataset = {**settings["dataset"], "slice": None, "limit": None}
-        needs_labels = needs_class_order(settings, work)
+        options = CheckOptions.from_settings(settings)
+        needs_labels = needs_class_order(options, work)
         setup = repr([self._key, dataset, needs_labels])
         if setup not in self._label_checks:
-            result = resolve_facts(settings, work.model, work.data, needs_labels=needs_labels)
+            result = resolve_facts(options, work.model, work.data, needs_labels=needs_labels)
             result.announce()
             self._label_checks[setup] = result
         return self._label_checks[setup]

@@ -2,6 +2,7 @@
 
 from .base import KnownRows, RequestedRows, Row, Work
 from .class_matching import (
+    MatchOptions,
     match_classes,
     resolve_target,
 )
@@ -21,6 +22,7 @@ from .provenance import build_provenance
 __all__ = [
     "SCHEMA_VERSION",
     "KnownRows",
+    "MatchOptions",
     "RequestedRows",
     "Row",
     "Work",

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from functools import cached_property
-from typing import Any, Literal
+from typing import Any, Literal, Self
 
 import numpy as np
 
@@ -34,6 +34,33 @@ MAX_LISTED_NAMES = 3
 MAX_SUGGESTED_NAMES = 5
 INHERITED_NAMES_KEY = "inherited_class_names"
 """The setting of a regression check that holds the baseline's class names. No user sets it."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class MatchOptions:
+    """The settings that decide for which output of a model each label stands.
+
+    Attributes:
+        explains_classes: False if the setting `answer` names another output, such as a box.
+        weights: The setting `model.weights`.
+        inherited_names: The class names that a checkpoint takes from its baseline if it has none.
+    """
+
+    explains_classes: bool = True
+    target: str | int = "prediction"
+    weights: str | None = None
+    inherited_names: Sequence[str] | str | None = None
+
+    @classmethod
+    def from_settings(cls, settings: Mapping[str, Any]) -> Self:
+        """Select the options from the settings of any study."""
+        return cls(
+            explains_classes=not settings.get("answer"),
+            target=settings.get("target", "prediction"),
+            weights=settings.get("model", {}).get("weights"),
+            inherited_names=settings.get(INHERITED_NAMES_KEY),
+        )
+
 
 Basis = Literal["name", "order", "number", "dataset.class_outputs"]
 """What relates a class to an output. `order` is the place of a name among the dataset's names."""

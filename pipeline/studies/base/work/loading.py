@@ -28,8 +28,8 @@ from ....models.weight_files.remote_files import localise_model_files
 from ....models.weight_files.weights import split_source
 from .class_level import fit_class_level, fit_label_column
 from .class_matching import (
-    INHERITED_NAMES_KEY,
     ClassMatch,
+    MatchOptions,
     inherit_class_names,
     match_classes,
     resolve_target,
@@ -107,7 +107,8 @@ def open_dataset_for_model(settings: Mapping[str, Any], model: Model) -> Matched
             "methods is empty. Choose at least one method, such as "
             "methods=[moxi_insertion,gradcam]."
         )
-    data, model, classes = match_dataset(settings, build_dataset(settings), model)
+    options = MatchOptions.from_settings(settings)
+    data, model, classes = match_dataset(options, build_dataset(settings), model)
     target = resolve_target(settings["target"], classes.names)
     if target == "label" and classes.attribute is not None:
         target = classes.attribute
@@ -124,7 +125,7 @@ def open_dataset_for_model(settings: Mapping[str, Any], model: Model) -> Matched
 
 
 def match_dataset(
-    settings: Mapping[str, Any], data: Shards, model: Model
+    options: MatchOptions, data: Shards, model: Model
 ) -> tuple[Shards, Model, ClassMatch]:
     """Decide for which output each label stands. Every command and check decides it here.
 
@@ -132,13 +133,13 @@ def match_dataset(
         The dataset as it is read for this model, the model with the class names that count, and
         the correspondence. Passing the first two in again gives the same result.
     """
-    if not settings.get("answer"):
-        model = inherit_class_names(model, settings.get(INHERITED_NAMES_KEY))
-        data = fit_class_level(data, model, needs_labels=settings.get("target") == "label")
+    if options.explains_classes:
+        model = inherit_class_names(model, options.inherited_names)
+        data = fit_class_level(data, model, needs_labels=options.target == "label")
         data = fit_label_column(data, model)
         model = _rename_folder_classes(data, model)
-        model = _prefer_given_class_names(data, model, settings["model"].get("weights"))
-    classes = match_classes(data, model, explains_classes=not settings.get("answer"))
+        model = _prefer_given_class_names(data, model, options.weights)
+    classes = match_classes(data, model, explains_classes=options.explains_classes)
     if model.class_names and classes.model_indices is None:
         # The samples may give their labels as the model's class names instead of as indices.
         data = data.with_model_class_names(classes.names)
