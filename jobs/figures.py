@@ -115,16 +115,15 @@ def main(config: FiguresConfig) -> None:
 
 
 def load_curves(run: Storage, plugins: list[str]) -> list[MeanCurve]:
-    """Read curves.parquet, and compute the estimated curves that an older file has left empty."""
+    """Read curves.parquet, and compute the estimated curves if the file has left them empty."""
     import pyarrow.compute as pc
 
     from pixel_quorum.analysis.report import paper
-    from pixel_quorum.attribution.metrics.direction import ESTIMATE_PREFIX
     from pixel_quorum.core.storage import open_rows
+    from pixel_quorum.migrations.records import lacks_estimated_curves
 
     points = paper.read_points(run)
-    is_older = "measure" in points.column_names and "is_estimate" not in points.column_names
-    if is_older and pc.any(pc.starts_with(points["measure"], ESTIMATE_PREFIX)).as_py():
+    if lacks_estimated_curves(points):
         from pixel_quorum.core.storage.selections import describe_pooled_selections
         from pixel_quorum.curves.analysis.aggregate import aggregate_curves
         from pixel_quorum.curves.rows import CURVES

@@ -98,6 +98,7 @@ class _Audit:
         self.scopes: dict[str, RowScope | None] = {}
         self.has_evidence: bool = settings["evidence"]["enabled"]
         self._parts = parts
+        self._findings = read_options(FindingsOptions, settings["findings"])
         self._n_images, self._is_counted = _count_images(build_dataset(settings))
         self._requested_fills = {role: settings[role] for role in ("masking", "second_masking")}
         self._verdict: StudySummary | None = None
@@ -116,7 +117,7 @@ class _Audit:
             )
 
             if isinstance(model, TableModel):
-                work = build_table_work(settings, model)
+                work = build_table_work(settings, self._findings, model)
             else:
                 settings = choose_masking(settings, model)
                 work = build(settings, model=model)
@@ -155,7 +156,7 @@ class _Audit:
         search_error = None
         try:
             if self.settings["findings"]["enabled"]:
-                _compute_findings(session, steps, located)
+                _compute_findings(session, steps, self._findings, located)
         except RunError as error:
             if session.stop.reason is not None or not self.has_evidence:
                 raise
@@ -282,7 +283,9 @@ def _count_images(data: Shards) -> tuple[int, bool]:
     return n_images, True
 
 
-def _compute_findings(session: RunSession, steps: AuditSteps, located: Located | None) -> None:
+def _compute_findings(
+    session: RunSession, steps: AuditSteps, options: FindingsOptions, located: Located | None
+) -> None:
     """Compute the rows behind the verdict, or warn if the model or the dataset rules that out."""
     from .findings.base.step_runner import HelperStudy
     from .findings.search.steps import compute_findings
@@ -290,7 +293,6 @@ def _compute_findings(session: RunSession, steps: AuditSteps, located: Located |
     settings = steps.settings
     print(f"\n{FINDINGS_ANNOUNCEMENT}", flush=True)
     try:
-        options = read_options(FindingsOptions, settings["findings"])
         helper = HelperStudy(session, "findings")
         compute_findings(settings, helper, options, steps.list_steps(), located)
     except UsageError as error:

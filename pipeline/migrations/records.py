@@ -4,6 +4,9 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+import pyarrow as pa
+import pyarrow.compute as pc
+
 SHARED_STAMPS_FILE = "shards.json"
 """All kinds of rows used to keep the stamps of their shards in this file."""
 
@@ -41,6 +44,14 @@ def find_named_folders(
     return {
         name: folder for folder, (name, *others) in sorted(new_names.items()) if name and not others
     }
+
+
+def lacks_estimated_curves(points: pa.Table) -> bool:
+    """Check whether curves.parquet has left its estimated curves empty, as it did at first."""
+    names = points.column_names
+    if "measure" not in names or "is_estimate" in names:
+        return False
+    return bool(pc.any(pc.starts_with(points["measure"], "estimated_")).as_py())
 
 
 def upgrade_logged_command(command: str) -> str:

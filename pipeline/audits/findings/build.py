@@ -13,6 +13,7 @@ from ...core.components.run_settings import replace_retired_precision
 from ...core.storage import RunDir
 from ...data import build_dataset
 from ...errors import UsageError
+from ...migrations.audits import upgrade_step_settings
 from ...models import Model
 from ...studies.base.work import load_configured_model, open_dataset_for_model
 from ...studies.base.work.costs import WorkCosts
@@ -96,9 +97,8 @@ def open_test(
     The editor adds the shortcut to images or removes it. `overrides` holds the present values of
     the settings `dataset` and `plugins`.
     """
-    settings = {**run.read_settings(row["fingerprint"]), **overrides, "out": run.out}
-    if "trials" in settings:  # Up to version 5, this setting named the step and its file.
-        settings |= {"step": "trials", "step_file": settings["trials"]}
+    stored = upgrade_step_settings(run.read_settings(row["fingerprint"]))
+    settings = {**stored, **overrides, "out": run.out}
     work = build(replace_retired_precision(settings), model=model)
     return work, _EDITORS[settings["step"]](work, run, row)
 

@@ -1,7 +1,6 @@
 """Lay out a verdict for programs and spreadsheets: as JSON, and as tables."""
 
 import json
-import re
 from typing import Any
 
 from ...analysis.report.metric_tables import build_metric_table
@@ -9,6 +8,7 @@ from ...analysis.report.tables import Table, format_interval
 from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...data.key_lists import format_key_list
+from ...migrations.audits import recover_failure_groups
 from .accuracy import name_rate_columns
 from .checks import Problem
 from .leaks import CLEAN_LIST_PATH
@@ -40,11 +40,9 @@ def read_verdict_record(run: Storage, verdict: Verdict) -> dict[str, Any]:
     if is_own and stored.get("weights") == verdict.setup.weights:
         return stored
     record = build_json(verdict)
-    if is_own and "weights" not in stored and stored.get("accuracy") == verdict.accuracy:
-        record["failure_groups"] = [
-            group | {"description": re.split(r": \d+ of \d+ are wrong", group["statement"])[0]}
-            for group in stored["failure_groups"]
-        ]
+    is_same_model = is_own and stored.get("accuracy") == verdict.accuracy
+    if is_same_model and (groups := recover_failure_groups(stored)) is not None:
+        record["failure_groups"] = groups
     return record
 
 

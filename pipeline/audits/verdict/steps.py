@@ -6,7 +6,6 @@ from functools import cached_property
 from typing import Any, cast
 
 from ...analysis.statistics.units import SIBLINGS_PATH, SUBJECTS_PATH, group_images, save_groups
-from ...core.components.options import read_options
 from ...core.storage import RunDir, Storage
 from ...core.system.credentials import redact_secrets
 from ...data import build_dataset
@@ -82,9 +81,10 @@ def check_renamed_folders(settings: Mapping[str, Any], work: Work) -> list[str]:
     )
 
 
-def build_table_work(settings: Mapping[str, Any], model: TableModel) -> Work:
+def build_table_work(
+    settings: Mapping[str, Any], options: FindingsOptions, model: TableModel
+) -> Work:
     """Build the first pass of a table of predictions, which has no other work."""
-    options = read_options(FindingsOptions, settings["findings"])
     return build_findings_work(build_step_settings(settings, options), model=model)
 
 

@@ -27,6 +27,7 @@ from ....core.storage import RunDir, rewrite
 from ....data import build_dataset
 from ....data.listings import share_listings
 from ....errors import UsageError
+from ....migrations.audits import upgrade_step_settings
 from ..annotations.check import check_objects, drop_objects
 from ..base.budget import Budget, resolve_budget
 from ..base.step_runner import Session, StepRunner
@@ -622,9 +623,8 @@ def _discard_replaced_rows(runner: StepRunner) -> None:
     """Delete the stored test results of this model that the present search has superseded."""
     stored = set[str]()
     for metadata in runner.run.read_all_metadata():
-        config = metadata["config"]
-        # Up to version 5, the settings `trials` and `census` named the step's file.
-        is_about_groups = any(map(config.get, ("step_file", "trials", "census")))
+        config = upgrade_step_settings(metadata["config"])
+        is_about_groups = bool(config.get("step_file"))
         if is_about_groups and config["model"] == runner.settings["model"]:
             stored.update(metadata["fingerprints"].values())
     replaced = list(stored - {runner.manifest.get(step) for step in ROW_STEPS})
