@@ -40,7 +40,6 @@ from ....data.content import (
 from ....data.listings import SELECTION_SETTINGS
 from ....data.shard_index import ShardIndex
 from ....data.shards import Shards
-from ....studies.base.work.draws import ImageDraws
 from ..errors import translate_write_errors
 from .stamps import ShardStamps
 
@@ -413,6 +412,8 @@ def _check_draws(work: Work, sample: Sample, target: int, content: str) -> dict[
 
     The result is empty for an image of another split.
     """
+    from ....studies.base.work.draws import ImageDraws  # It imports PyTorch.
+
     stored = {name: value for name, value in split_content(content).items() if name in work.draws}
     if not (stored and work.candidates):
         return {}
