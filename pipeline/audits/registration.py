@@ -1,7 +1,9 @@
-"""The studies that the audit adds to the library's catalogue. Every command imports this file."""
+"""The studies that the audit adds to the library's catalogue.
+
+The main job imports this module too, so it must import no other module of the audit.
+"""
 
 from ..studies.base.catalogue import StudyEntry
-from .evidence.rows import ROW_NAME
 
 STUDIES = (
     StudyEntry(
@@ -9,7 +11,7 @@ STUDIES = (
         package="audits.evidence",
         stage="Sufficient subsets",
         own_setting="second_masking",
-        only_method=ROW_NAME,
+        only_method="evidence",  # This is `ROW_NAME` of `evidence.rows`.
         settled_by="audits.evidence.ranking",
         judges_model=True,
     ),

@@ -93,7 +93,7 @@ def test_submission_status_needs_no_pytorch(tmp_path):
 
 
 @pytest.mark.thorough
-def test_workers_load_no_report_and_the_main_job_loads_no_audit(tmp_path):
+def test_workers_load_no_report_and_the_main_job_only_registers_the_audit(tmp_path):
     code = f"""
 import os, sys
 import pixel_quorum.runtime.run.workers.image_pipeline, pixel_quorum.curves.build
@@ -116,7 +116,9 @@ print(*sys.modules)
     )
     of_workers, *_, of_job = (set(line.split()) for line in result.stdout.splitlines())
     assert of_workers & {"scipy", "matplotlib", "sklearn"} == set()
-    assert "pixel_quorum.curves.study" in of_job and "pixel_quorum.audits" not in of_job
+    assert "pixel_quorum.curves.study" in of_job
+    of_audit = {name for name in of_job if name.startswith("pixel_quorum.audits.")}
+    assert of_audit <= {"pixel_quorum.audits.registration"}
 
 
 @pytest.mark.thorough

@@ -8,6 +8,7 @@ import yaml
 from pixel_quorum.attribution.methods.subset import Subset
 from pixel_quorum.attribution.scores.target import Target
 from pixel_quorum.attribution.searches.greedy import Greedy
+from pixel_quorum.audits.predictions.table_model import PredictionTable
 from pixel_quorum.core.components import build_component
 from pixel_quorum.errors import UsageError
 from pixel_quorum.migrations.settings import load_json, upgrade_components, upgrade_settings
@@ -80,6 +81,12 @@ def test_a_plugin_in_a_package_called_pipeline_keeps_its_path(path):
 def test_the_former_precision_verified_becomes_fp32():
     upgraded = upgrade_settings({"engine": {"precision": "verified", "ranking": "int8"}})
     assert upgraded == {"engine": {"precision": "fp32", "ranking": "int8"}}
+
+
+@pytest.mark.parametrize("package", ["pipeline", "pixel_quorum"])
+def test_a_stored_table_of_predictions_is_found_in_the_audit(package):
+    stored = {"_target_": f"{package}.models.prediction_table.PredictionTable", "name": "a.csv"}
+    assert build_component(upgrade_components(stored)) == PredictionTable(name="a.csv")
 
 
 def test_a_command_cannot_name_a_stored_path():
