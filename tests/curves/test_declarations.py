@@ -1,6 +1,8 @@
 """What a metric declares reaches its interval, title, protocol and regression tolerance."""
 
+from dataclasses import dataclass
 from pathlib import Path
+from typing import ClassVar
 
 import pytest
 
@@ -72,3 +74,37 @@ def test_a_definition_may_continue_on_the_next_line_of_its_preset(tmp_path, monk
     monkeypatch.setattr(column_titles, "CONF_DIR", tmp_path)
     presets = column_titles.read_presets.__wrapped__()
     assert presets["mine"].definition == "The fall of the probability without a quarter."
+
+
+@dataclass(frozen=True, kw_only=True)
+class Undeclared:
+    """A plugin that gives its direction outside `measures`."""
+
+    more_is_better: ClassVar = {"auc_probability": False}
+
+    def forwards(self, n_players):
+        return 0
+
+    def judge(self, attribution, objective, game):
+        yield from ()
+        return {"measure": "auc_probability", "value": 0.5}
+
+
+def test_stored_rows_keep_the_direction_of_a_plugin_that_lacks_measures(tmp_path):
+    rows = [make_curve_row(key, "f", "a") for key in "xyz"]
+    metadata = make_provenance("f", "a", judge={"_target_": f"{__name__}.Undeclared"})
+    metadata["more_is_better"] = Undeclared.more_is_better
+    run = write_parts(tmp_path, (rows, metadata))
+    summary = summarize_curves(run, AggregationOptions(plugins=["tests"]))
+    assert [row["objective"] for row in summary.rows] == ["insertion"]
+    assert [score.more_is_better for score in summary.cell_scores] == [False]
+
+
+def test_a_run_asks_for_the_measures_of_a_plugin_before_it_computes(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    paper.create_project(2)
+    Path("presets/metrics").mkdir(parents=True)
+    Path("presets/metrics/mine.yaml").write_text(f"_target_: {__name__}.Undeclared\n")
+    with pytest.raises(UsageError, match=r"Undeclared has an attribute more_is_better.* measures"):
+        paper.run("--config-dir=presets", "methods=[random_0]", "metrics=[mine]")
+    assert not list(Path().glob("run/results/*.parquet"))
