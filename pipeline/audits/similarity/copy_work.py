@@ -9,10 +9,15 @@ from typing import Any, ClassVar, NamedTuple
 import numpy as np
 
 from ...analysis.copies.index import PictureIndex
-from ...analysis.copies.pictures import DESCRIPTOR_SIZE, Keypoints, find_keypoints, read_picture
+from ...analysis.copies.pictures import (
+    DESCRIPTOR_SIZE,
+    THUMBNAIL_SIDE,
+    Keypoints,
+    find_keypoints,
+    read_picture,
+)
 from ...analysis.copies.search import compare_with_candidates
 from ...analysis.copies.verification import select_copies, select_suspected_copies
-from ...analysis.duplicates import THUMBNAIL_SIDE
 from ...core.storage import RowKind, RunDir
 from ...data import Sample, SampleRef
 from ...data.shards import Shards

@@ -9,7 +9,6 @@ import pyarrow as pa
 import pytest
 from scipy.special import logit
 
-from pixel_quorum.analysis.duplicates import find_copies
 from pixel_quorum.analysis.statistics.intervals import Interval
 from pixel_quorum.audits.findings.effects.stress import Stress
 from pixel_quorum.audits.verdict.audited_data import TRAINING_WARNING
@@ -25,6 +24,7 @@ from pixel_quorum.audits.verdict.terminal import format_screen
 from pixel_quorum.core.storage import Storage
 from tests.audits.verdict.generated_rows import (
     describe_images,
+    find_copies,
     judge_rows,
     list_attributes,
     predict,

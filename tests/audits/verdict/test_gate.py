@@ -11,7 +11,6 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from pixel_quorum.analysis.duplicates import find_copies
 from pixel_quorum.analysis.statistics.units import Units
 from pixel_quorum.audits.verdict.audit_setup import AuditSetup
 from pixel_quorum.audits.verdict.requested_images import IMAGE_SCHEMA
@@ -20,6 +19,7 @@ from pixel_quorum.data.shards import Shards
 from pixel_quorum.errors import UsageError
 from tests.audits.verdict.generated_rows import (
     describe_images,
+    find_copies,
     judge_rows,
     list_attributes,
     predict,

@@ -4,10 +4,9 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from pixel_quorum.analysis.duplicates import find_copies
 from pixel_quorum.audits.similarity.leaks import Copy, LeakSearch, _find_shared_names
 from pixel_quorum.audits.verdict.sentences import format_verdict
-from tests.audits.verdict.generated_rows import judge_rows, predict
+from tests.audits.verdict.generated_rows import find_copies, judge_rows, predict
 
 
 def split_by_image(seed):

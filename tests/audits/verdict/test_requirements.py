@@ -10,7 +10,6 @@ import numpy as np
 import pytest
 import torch
 
-from pixel_quorum.analysis.duplicates import find_copies
 from pixel_quorum.api.audits import load_audit_result
 from pixel_quorum.audits.verdict.steps import check_gate_settings
 from pixel_quorum.errors import UsageError
@@ -19,6 +18,7 @@ from pixel_quorum.runtime.config.arguments import split_arguments
 from pixel_quorum.runtime.config.sweeps import parse_sweep
 from tests.audits.verdict.generated_rows import (
     describe_images,
+    find_copies,
     judge_rows,
     list_attributes,
     predict,
