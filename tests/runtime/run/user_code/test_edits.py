@@ -257,7 +257,7 @@ def test_an_exception_fails_only_its_image():
 @pytest.mark.thorough
 def test_a_function_for_gpus_is_refused_by_a_run_on_the_cpu():
     edit("saturation(images)", "saturation(images.cuda())")
-    with pytest.raises(UsageError, match=r"mine\.py, line 10"):
+    with pytest.raises(UsageError, match=r"mine\.py, line 11"):
         evaluate(*FUNCTION, "cluster.gpus_per_actor=0")
 
 
