@@ -182,7 +182,7 @@ def test_a_saved_module_is_known_by_its_outputs_and_its_python_version(tmp_path,
         PickledNetwork(name=str(file)).load(plugins=["torch"])
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("forked_processes")
 def test_a_training_loader_is_searched_for_copies(tmp_path, photographs):
     for number, content in enumerate(list(photographs.values())[:4]):

@@ -80,7 +80,7 @@ def read_scores():
     return pq.read_table("out/scores.parquet").to_pylist()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_sweep_has_the_typed_names_and_the_facts_of_each_image():
     metrics = "metrics=[regions,imputed,pointing]"
     sweep = "methods.mine.alpha=0.5,2", "target=prediction,label"
@@ -147,7 +147,7 @@ def test_rows_without_a_confidence_take_it_from_their_curves(tmp_path):
     np.testing.assert_allclose(scores["confidence"].to_numpy(), expected_N, atol=1e-5)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_estimates_rank_no_images_and_figures_draws_exact_wins(tmp_path, capsys):
     settings = (*(x.replace("grid=2", "grid=4") for x in SETTINGS), "metrics=[regions]")
     question = "aggregate", "out=out", "against=random_0", "by=object_share"

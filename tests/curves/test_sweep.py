@@ -98,6 +98,7 @@ def test_empty_heatmaps_are_reported_with_their_cell_also_for_stored_rows(capsys
         assert output.count("blank (all cells): The heatmap is empty for") == 1
 
 
+@pytest.mark.slow
 def test_the_notes_of_a_sweep_reach_every_output(capsys, monkeypatch):
     logged = []
     monkeypatch.setattr(tracking, "log_aggregation", lambda _, summaries: logged.extend(summaries))
@@ -194,6 +195,7 @@ def test_the_cost_covers_both_searches_if_the_first_metric_uses_only_one():
     assert float(record["forwards"]) == sum(row["evaluations"] for row in rows) / 2
 
 
+@pytest.mark.slow
 def test_each_model_keeps_its_own_settings_in_a_swept_experiment():
     Path("conf/experiment").mkdir(parents=True)
     for name, weights, masking in (("first", "a.pth", "zero"), ("second", "b.pth", "blur")):
@@ -213,6 +215,7 @@ def test_each_model_keeps_its_own_settings_in_a_swept_experiment():
     )
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize("seed", ["0", "null"])
 def test_two_slices_of_one_sample_share_no_image(seed):
     shutil.rmtree("pets")
@@ -227,6 +230,7 @@ def test_two_slices_of_one_sample_share_no_image(seed):
     assert list(map(len, keys)) == [3, 3, 3, 9] and set().union(*parts) == whole
 
 
+@pytest.mark.slow
 @NEEDS_LATEX
 def test_all_tables_of_an_ablation_in_eight_cells_fit_the_page_and_its_plots_are_drawn():
     Path("faulty.py").write_text(FAULTY_METHODS)

@@ -112,7 +112,7 @@ def test_an_archived_folder_equals_the_folder(pets, tmp_path, kind, has_top_fold
     assert read_labels(archive, split="validation") == {"val/kuvasz/größe 1": 0, "val/tabby/1": 1}
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "kinds", [(), pytest.param(("tar", "gztar", "zip"), marks=pytest.mark.slow)]
 )

@@ -58,7 +58,7 @@ def test_the_search_beats_a_random_heatmap_and_each_figure_is_shown_once(execute
     assert search > gradcam > noise
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_thread")
 def test_a_planted_mark_is_found_repaired_and_noticed_when_it_returns(execute, monkeypatch, capsys):
     outputs = execute("audit-and-repair.ipynb")

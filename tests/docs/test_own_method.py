@@ -22,8 +22,7 @@ from tests.support.processes import ROOT
 CODE = re.findall(r"```python\n(.*?)```", (ROOT / "docs/own-method.md").read_text(), re.DOTALL)
 
 
-@pytest.mark.sampled(every=2)
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:Input Tensor 0 did not already require")
 @pytest.mark.parametrize(
     ("name", "functions"),

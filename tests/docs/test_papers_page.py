@@ -55,8 +55,7 @@ def test_the_head_is_trained_for_the_evaluated_model_on_other_images(name):
     assert (training["dataset"]["split"], evaluation["dataset"]["split"]) == ("train", "test")
 
 
-@pytest.mark.sampled(every=2)
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "write_layout", "labels"),
     [("cub", layouts.write_cub, [0, 1, 2]), ("celeba", write_partial_celeba, [0, 0, 1, 1])],

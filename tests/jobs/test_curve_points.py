@@ -165,7 +165,7 @@ def test_only_a_baseline_without_a_copy_follows_its_estimates_to_the_whole_curve
         load_baseline("baselines", "older", CURVES, {})
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_sweeps_joins_and_regression_checks_have_estimated_curves(outputs):
     def count_estimates(out):
         points = load_comparison(out, plugins=["tests"]).curves.to_pandas()

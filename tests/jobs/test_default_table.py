@@ -140,7 +140,7 @@ def test_the_default_metrics_suit_other_models_and_players(variant):
     assert ["imputed" in name for name in marked] == [True, True]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_the_other_commands_take_a_run_with_the_default_metrics():
     paper.run(METHODS, DEFAULT_METRICS)
     paper.run(METHODS, "metrics=[regions]", "out=old")
@@ -199,6 +199,7 @@ def test_an_older_directory_keeps_its_rows_and_its_orders(searches):
     assert len(read_rows()) == 2 * len(before)
 
 
+@pytest.mark.slow
 def test_a_sweep_marks_only_the_imputed_curves():
     paper.run("-m", METHODS, DEFAULT_METRICS, "masking=zero,black")
     assert run_job_inline("aggregate", "out=run", "gallery=0", "resamples=20") == 0

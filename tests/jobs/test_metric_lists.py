@@ -122,6 +122,7 @@ def test_early_stopping_uses_the_first_metric(without_report, capsys):
         paper.run(*until, "metrics=[sanity,regions]")
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize("unit", [1e-4, pytest.param(1e4, marks=pytest.mark.thorough)])
 def test_a_regression_check_finds_a_loss_in_the_last_metric_at_any_scale(unit, without_report):
     metrics = ("metrics=[regions,average_drop,mine.py:logit]", f"metrics.logit.unit={unit}")
@@ -158,7 +159,7 @@ def test_a_baseline_outlives_its_directory_and_an_older_one_stops_the_check(with
     assert paper.check("second.pth", out="again") == expected
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_accepting_a_checkpoint_keeps_the_metrics_of_a_baseline():
     paper.run("methods=[saliency]", "metrics=[regions,Top $=mine.py:kept]", "report=false")
     paper.promote()

@@ -101,7 +101,7 @@ def test_ranks_order_the_players_where_means_follow_one_pixel():
     assert order_by_pixel_ranks(heat_HW, regions_HW) == [1, 0, 2]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_increasing_functions_change_only_the_marked_columns(capsys):
     methods = "methods=[mine.py:ours,mine.py:sharp,mine.py:faint,moxi_fast]"
     paper.run(methods, "players.grid=4", "metrics=[recommended]")
@@ -127,7 +127,7 @@ def test_increasing_functions_change_only_the_marked_columns(capsys):
         assert re.search(r"magnitudes\s+of\s+MoXI\s+\(fast\)\s+are", text)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_report")
 def test_slices_limits_joins_and_sweeps_change_no_value():
     common = ("methods=[mine.py:ours]", "metrics=[recommended]")
@@ -144,7 +144,7 @@ def test_slices_limits_joins_and_sweeps_change_no_value():
         assert row["value"] == pytest.approx(whole[row["key"], row["measure"], row["objective"]])
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_regression_check_notices_a_checkpoint_whose_explanations_ignore_the_class():
     paper.create_project(24)
     paper.write_weights("first.pth", 1)

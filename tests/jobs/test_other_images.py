@@ -123,6 +123,7 @@ def test_an_order_is_not_reused_after_its_donor_has_changed():
     assert 6 < len(same) < 18
 
 
+@pytest.mark.slow
 def test_mosaics_with_a_replaced_partner_stay_out_of_tables_until_they_are_computed_again():
     def count_images():
         assert run_job_inline("aggregate", "out=run") == 0

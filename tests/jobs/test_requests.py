@@ -128,6 +128,7 @@ def test_a_stop_just_after_the_preview_counts_the_images_of_the_preview(monkeypa
     assert len(list_keys()) == 8
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.thorough
 @pytest.mark.parametrize("axis", [("dataset.limit=5,20",), ("dataset.limit=9", "dataset.seed=1,2")])
 def test_each_cell_of_a_sweep_over_images_has_the_mean_of_its_own_images(axis):

@@ -212,6 +212,7 @@ def test_methods_of_one_name_and_other_settings_do_not_share_a_line(project):
     assert counts == [(4, 0), (0, 4)]
 
 
+@pytest.mark.slow
 def test_a_sweep_has_a_table_for_each_cell(project, monkeypatch, capsys):
     arguments = [word for word in SETTINGS if word != "players.grid=2"]
     arguments += ["players.grid=2,4", "metrics=[regions,pointing]", "out=out"]

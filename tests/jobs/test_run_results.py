@@ -108,6 +108,7 @@ def test_a_method_has_one_name_and_one_colour_in_the_report_and_in_later_figures
         assert f'"colour":"{line.get_color()}"' in page.partition(f'"{method}":{{"name"')[2][:80]
 
 
+@pytest.mark.slow
 def test_figures_draws_the_curves_even_if_the_grids_need_a_plugin(output, monkeypatch, capsys):
     def refuse(*_):
         raise UsageError("Add the package to plugins.")

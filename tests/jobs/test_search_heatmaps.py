@@ -171,6 +171,7 @@ def test_a_check_measures_the_map_in_the_boxes_unless_its_baseline_has_no_gains(
         assert [pair["inside"], pair["against_inside"]] == pytest.approx(expected, rel=2e-3)
 
 
+@pytest.mark.slow
 def test_the_grid_of_steps_counts_no_patches_for_a_prediction_that_never_changes(monkeypatch):
     arguments = ("methods=[moxi_fast]", "metrics=[regions]", "target=0", "out=unflipped")
     assert run_job_inline("run", *RUN, *arguments) == 0

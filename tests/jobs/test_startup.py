@@ -121,7 +121,7 @@ print(*sys.modules)
     assert of_audit <= {"pixel_quorum.audits.registration"}
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_example_figure_is_saved_only_once(tmp_path):
     photograph, figure_path = str(next(Demo().entries()).image), tmp_path / "new" / "first.png"
     assert demo.save_example_figure(photograph, str(figure_path)) == str(figure_path)

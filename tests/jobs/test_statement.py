@@ -261,6 +261,7 @@ def check_protocols_differ(runs: list[dict[str, object]], name: str) -> None:
         assert (own == other) == (first == second), (first, second)
 
 
+@pytest.mark.slow
 def test_two_runs_have_the_same_protocol_only_with_the_same_settings():
     """Each run changes one more setting than the run before, except for a repetition."""
     rng = random.Random(0)

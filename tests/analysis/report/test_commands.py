@@ -81,6 +81,7 @@ def test_commands_keep_their_order_and_follow_a_moved_directory():
     ]
 
 
+@pytest.mark.slow
 def test_a_sweep_from_a_folder_of_presets_is_reproduced_with_its_statistics(project):
     Path("conf/experiment").mkdir(parents=True)
     Path("conf/experiment/mine.yaml").write_text("# @package _global_\ntarget: 1\n")

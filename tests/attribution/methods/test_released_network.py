@@ -109,6 +109,7 @@ def draw_cam(model, images, targets):
     return interpolate(maps[None], SIDE, mode="bilinear")[0]
 
 
+@pytest.mark.slow
 def test_trial_refuses_a_turned_heatmap_and_another_classifier(network, photo, tmp_path):
     def compare(method):
         options = {"transform": TRANSFORM, "workers": 0, "metrics": ["regions"]}

@@ -130,7 +130,7 @@ def test_additions_are_estimated_with_frozen_tokens():
     torch.testing.assert_close(*(answer.value_C for answer in result.answers), atol=1e-5, rtol=0)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_whole_setting_makes_first_steps_exact():
     """With the probe alone, one image differs from greedy search at pick 1 and another at 2."""
     x_BCHW = torch.randn(4, 3, *MODEL.input_hw, generator=torch.Generator().manual_seed(1))

@@ -113,8 +113,7 @@ def search_images(model, n_images, in_flight):
     return sorted(engine.run(map(search, range(n_images)), in_flight=in_flight)), engine.counters
 
 
-@pytest.mark.sampled(every=2)
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(("device", "n_images", "saving"), [("cpu", 10, 2.5), ("cuda", 3, 1)])
 def test_gpu_batching_finds_the_same_orders_in_fewer_calls(device, n_images, saving):
     expected, alone = search_images(load_vit(20), n_images, in_flight=1)
