@@ -85,6 +85,8 @@ class Corruption(PixelMasking, Component, place="masking"):
         random_state = np.random.get_state()
         try:
             np.random.seed(seed)
-            return corrupt(pixels_HWC, severity=self.severity, corruption_name=self.kind, **options)
+            return np.asarray(
+                corrupt(pixels_HWC, severity=self.severity, corruption_name=self.kind, **options)
+            )
         finally:
             np.random.set_state(random_state)

@@ -128,9 +128,7 @@ def test_the_slice_of_an_earlier_release_is_named_as_the_cause_of_an_overlap():
     Path("old/scope").mkdir(parents=True)
     Storage("old").write(f"old/{SAMPLES_FILE}", json.dumps({"requests": [earlier]}).encode())
     run("old", *sample, "dataset.slice=0/2")
-    with pytest.raises(
-        UsageError, match=r"shares \d images? with the slice 0/2 .*old, .* 0\.6"
-    ):
+    with pytest.raises(UsageError, match=r"shares \d images? with the slice 0/2 .*old, .* 0\.6"):
         run("new", *sample, "dataset.slice=1/2")
     assert "drawn by version 0.6" in join_runs("all", ["old", "elsewhere/new"]).gaps[0]
     shutil.move("old", "elsewhere")
