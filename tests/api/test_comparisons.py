@@ -12,7 +12,7 @@ from tests.support import pets
 from tests.support.commands import WITHOUT_RAY, run_job_inline
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_module_and_a_dataset_give_the_rows_of_the_command(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     pets.save_pets(tmp_path / "pets", [{"name": "cat"}, {"name": "dog"}], with_boxes=False)

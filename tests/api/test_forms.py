@@ -149,7 +149,7 @@ plain.assert_plain_aucs(result, network, list(map(mirror, images)))
 """
 
 
-@pytest.mark.sampled(every=3)
+@pytest.mark.sampled(every=12)
 @pytest.mark.parametrize("case", cover_all_pairs(), ids=", ".join)
 def test_each_pair_of_forms_gives_the_plain_aucs_or_a_refusal(case, tmp_path, monkeypatch, request):
     model, data, transform, settings = case

@@ -54,7 +54,7 @@ def guide_gradients(network):
     return network
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_release_keeps_its_hook_and_its_classes(load, monkeypatch):
     with skip_without_hub():
         network = timm.create_model("resnet18.a1_in1k", pretrained=True)
@@ -66,9 +66,8 @@ def test_a_release_keeps_its_hook_and_its_classes(load, monkeypatch):
         load(network)
 
 
-@pytest.mark.sampled(every=2)
+@pytest.mark.slow
 @pytest.mark.parametrize("precision", ["fp32", "bf16"])
-@pytest.mark.thorough
 def test_a_lost_patch_stops_the_call_before_any_row(
     precision, without_report, monkeypatch, tmp_path
 ):

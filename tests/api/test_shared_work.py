@@ -43,7 +43,7 @@ def test_two_curves_compute_their_equal_points_once():
     assert n_forwards == [1 + 2 * 15, 1] and aucs[0] == aucs[1]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_judge_shares_the_passes_of_a_callers_network_without_changing_it(monkeypatch):
     torch.manual_seed(0)
     network = timm.create_model("resnet18", num_classes=4).eval()

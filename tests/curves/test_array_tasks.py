@@ -43,7 +43,7 @@ def run_array(capsys):
     return run
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_sweep_reports_its_valid_cells_and_names_the_broken_one(run_array):
     torch.save(pets.network().state_dict(), "a.pth")
     torch.save(pets.network(stamp=1).state_dict(), "b.pth")
@@ -59,7 +59,7 @@ def test_a_sweep_reports_its_valid_cells_and_names_the_broken_one(run_array):
     assert shlex.split(last_line)[1:] == job.recorded_command
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_cells_with_their_own_directories_and_fewer_images_than_tasks(run_array):
     sweep = ("-m", "dataset.limit=1,2", "methods=[random_0]")
     status, outputs = run_array(3, *sweep, "report=false", "out=all/${dataset.limit}")
@@ -74,8 +74,8 @@ def read_seconds(method: str) -> list[tuple[float]]:
     return duckdb.execute(query, [method]).fetchall()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_report")
-@pytest.mark.thorough
 def test_a_later_array_computes_only_the_edited_function_or_the_changed_image(run_array):
     methods = "methods=[mine.py:ours,saliency]"
     Path("mine.py").write_text(FUNCTION.format(""))

@@ -43,7 +43,7 @@ def two_orders(tmp_path, monkeypatch):
     torch.save({"state_dict": state, "classes": ["dog", "cat"]}, "b.pth")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_sweep_finds_that_two_class_orders_predict_alike(two_orders):
     assert (
         run_job_inline("run", "-m", "pets", *SETTINGS, "model.weights=a.pth,b.pth", "out=run") == 0

@@ -83,6 +83,7 @@ def compute_cells():
     return [namespace["cam"](network, x, network(x).argmax(1))[0].detach() for x in batches]
 
 
+@pytest.mark.slow
 def test_grad_cam_gets_the_same_values_in_all_forms_under_every_metric(run):
     plain.save_images(Path("masks"), [Image.fromarray(np.tri(32, dtype=np.uint8) * 255)] * 2)
     np.savez("maps.npz", **{str(key): cells for key, cells in enumerate(compute_cells())})

@@ -57,7 +57,7 @@ def test_method_must_beat_each_control_on_enough_images():
     assert wins == [True, False, None]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_thread")
 def test_controls_fold_into_one_row_of_every_output(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)

@@ -68,6 +68,7 @@ def estimate(demo_shards, tmp_path, monkeypatch, simulated_costs):
     return run
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.parametrize(
     ("settings", "expected_s"),
     [

@@ -87,7 +87,7 @@ def compute_plain_logits(network, image_CHW, visible_N, drops_tokens):
     return network.forward_head(network.norm(network.blocks(tokens_1LD[:, is_kept_L.bool()])))[0]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @torch.no_grad()
 @pytest.mark.parametrize(
     ("name", "side", "masking"),

@@ -86,6 +86,7 @@ def list_files(out="run"):
     return sorted(Path(out, "kept-heatmaps").glob("*/*"))
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     "method",

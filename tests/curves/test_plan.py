@@ -57,7 +57,7 @@ def read_values(out):
     ]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_search_is_priced_by_its_real_passes_for_more_images_than_there_are(plan):
     arguments = ("methods=[moxi_fast]", "players.grid=6", "out=run")
     output = plan(*arguments, f"dataset.limit={1000 * N_IMAGES}", f"timed_images={N_IMAGES}")

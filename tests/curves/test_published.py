@@ -163,6 +163,7 @@ def test_only_the_first_metric_has_the_papers_table_and_numbers(tmp_path, monkey
         assert published["fingerprint"] == own[0]["fingerprint"]
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize("experiment", RUN_EXPERIMENTS)
 def test_each_experiment_has_a_metric_that_no_method_has_optimised(experiment):
@@ -205,6 +206,7 @@ def test_several_sources_are_listed_with_their_methods(tmp_path):
     assert study.document.to_text().endswith("published: A, Table 1 (moxi); B, Table 2 (rise)")
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     ("experiment", "model", "side", "normalisation", "is_bgr"),

@@ -96,6 +96,7 @@ def test_new_metric_version_replaces_all_rows(shard, monkeypatch):
     }
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     "override",

@@ -36,6 +36,7 @@ def run_sweep(*overrides: str) -> int:
     return run.run_sweep(parse_sweep(arguments, run.main._compose_settings))
 
 
+@pytest.mark.slow
 def test_one_report_has_all_checkpoints_and_names_the_failed_cell(capsys, monkeypatch):
     logged = []
     monkeypatch.setattr(tracking, "log_aggregation", lambda _, summaries: logged.extend(summaries))
@@ -70,6 +71,7 @@ def test_one_report_has_all_checkpoints_and_names_the_failed_cell(capsys, monkey
         assert f"Results for network ({weights})," in latex
 
 
+@pytest.mark.slow
 def test_a_resumed_search_reports_its_earlier_trials_too():
     settings = ("model.weights=a.pth", "methods=[random_0]", "masking=blur", "sweep=optuna")
     for n_trials in (1, 2):
@@ -86,6 +88,7 @@ def bright(model, images, targets):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("strategy", ["grid", "optuna"])
 def test_empty_heatmaps_are_reported_with_their_cell_also_for_stored_rows(capsys, strategy):
     Path("faulty.py").write_text(FAULTY_METHODS)
@@ -123,6 +126,7 @@ def read_values(**labels) -> list[dict]:
     return [x for x in rows if x["status"] == "ok" and labels.items() <= x.items()]
 
 
+@pytest.mark.slow
 def test_the_deviation_between_swept_seeds_is_that_of_the_raw_rows(capsys, monkeypatch):
     logged = []
     monkeypatch.setattr(tracking, "log_aggregation", lambda _, summaries: logged.extend(summaries))
@@ -145,6 +149,7 @@ def test_the_deviation_between_swept_seeds_is_that_of_the_raw_rows(capsys, monke
     assert [row["sd"] for row in panel.records] == pytest.approx(deviations)
 
 
+@pytest.mark.slow
 def test_each_seed_of_the_data_set_is_averaged_over_its_own_images():
     shutil.rmtree("pets")
     pets.save_pets(Path("pets"), [{"name": "cat"}, {"name": "dog"}] * 4, with_boxes=False)
@@ -169,6 +174,7 @@ def test_each_seed_of_the_data_set_is_averaged_over_its_own_images():
     assert [float(cell[title]) for cell in cells] == pytest.approx(means)
 
 
+@pytest.mark.slow
 def test_each_metric_has_its_own_table_of_cells(capsys):
     settings = ("model.weights=a.pth", "methods=[gradcam,saliency,moxi_deletion]")
     assert run_sweep(*settings, "metrics=[sparseness,regions]", "players.grid=2,4") == 0
@@ -215,7 +221,7 @@ def test_each_model_keeps_its_own_settings_in_a_swept_experiment():
     )
 
 
-@pytest.mark.sampled(every=2)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", ["0", "null"])
 def test_two_slices_of_one_sample_share_no_image(seed):
     shutil.rmtree("pets")

@@ -147,7 +147,7 @@ def check_curve(row: dict, model) -> None:
     assert row["top1"] == (p_GK.argmax(1) == row["target"]).tolist()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_orders_are_scored_on_another_model_without_a_search(shard, source_run, tmp_path):
     transfer = build_settings(shard, tmp_path, SCORING_MODEL, f"orders={source_run.out}")
     work = build_work("curves", transfer)
@@ -181,7 +181,7 @@ def test_orders_are_scored_on_another_model_without_a_search(shard, source_run, 
     assert len(RunDir(shared["out"], CURVES).read()) == 36
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_missing_source_order_fails_its_row_until_retried(shard, tmp_path):
     first_image = ("dataset.limit=1", "dataset.seed=null")
     source_settings = build_settings(
@@ -295,7 +295,7 @@ def test_methods_are_matched_by_settings_not_by_name(shard, source_run, tmp_path
     }
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_ambiguous_orders_require_a_choice_and_own_orders_are_rejected(shard, tmp_path):
     small_run = ("methods=[random_0]", "dataset.limit=1")
     fingerprints = {}
@@ -358,7 +358,7 @@ def test_mismatch_with_an_old_run_is_reported_in_one_line(shard, tmp_path):
     assert "\n" not in str(caught.value)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_only_grid_players_transfer_to_another_input_size(shard, source_run, tmp_path):
     smaller = "+model.preprocessing.input_size=[3,96,96]"
     transfer = build_settings(

@@ -451,7 +451,7 @@ def test_only_changed_shards_are_packed_again(tmp_path):
     assert read_samples(tmp_path / "out")[key][0] == image.read_bytes()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_packing_resumes_after_a_kill_and_keeps_finished_tars(tmp_path):
     root = layouts.write_files(
         tmp_path / "flat", {f"{i:03}.jpg": layouts.make_jpeg(i) for i in range(300)}

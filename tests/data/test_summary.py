@@ -121,7 +121,7 @@ def test_images_that_a_folders_list_omits_are_named(tmp_path):
     assert "cat/2.png: not in the list" in summary
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_thousand_remote_shards_are_estimated_from_two(tmp_path):
     content = write_files(tmp_path, "a.tar").joinpath("a.tar").read_bytes()
     for number in range(2):  # The others do not exist, so opening one would fail.

@@ -178,7 +178,7 @@ def test_a_data_set_is_named_after_its_path():
         assert (settings["dataset"]["name"], settings["out"]) == (name, f"runs/{name}")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_run_resumes_after_images_are_added_or_changed(folder, tmp_path, shared_ray):
     arguments = ["dataset=images", f"dataset.path={folder}", "methods=[random_0]", "players=patch2"]
     arguments += ["tracking=disabled", "cluster.actors=1", f"out={tmp_path}/run", shared_ray]

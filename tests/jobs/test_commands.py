@@ -54,7 +54,7 @@ def test_default_run_directory_refuses_another_folder_of_the_same_name(tmp_path,
     check_run_directory(compose_settings("b/pets"))
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_long_run_reports_a_preview_first(tmp_path, shared_ray):
     photos = tmp_path / "pets"
     photos.mkdir()
@@ -79,7 +79,7 @@ def test_long_run_reports_a_preview_first(tmp_path, shared_ray):
     assert "24 images in" in process.stdout and process.stdout.count("masking: 2 x 2 patches") == 1
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_run_continues_if_the_preview_images_are_unreadable(tmp_path, shared_ray):
     photos = tmp_path / "pets"
     photos.mkdir()
@@ -117,7 +117,7 @@ def test_sweep_writes_no_hydra_files(tmp_path):
     assert sorted(p.name for p in tmp_path.iterdir()) == ["a", "b"]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_plugin_components_are_evaluated_and_reported(
     tmp_path, demo_shards, shared_ray, monkeypatch
 ):

@@ -130,7 +130,7 @@ def test_wandb_gets_the_points_of_estimated_curves(outputs):
     assert len(points) and "too few images" in run["state"]["summary"]["curves/estimates"]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_the_command_without_the_setting_completes_the_curves_without_a_search(outputs):
     shutil.copytree("few", "later", ignore=shutil.ignore_patterns("wandb"))
     run_and_count(*SETTINGS, "out=later", "dataset.limit=1")
@@ -147,7 +147,7 @@ def test_the_command_without_the_setting_completes_the_curves_without_a_search(o
     assert "later is whole" in capture(verify, "out=later")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_only_a_baseline_without_a_copy_follows_its_estimates_to_the_whole_curves(outputs):
     settings = ("methods=[saliency]", "players.grid=4", "out=promoted")
     run_and_count(*settings, POINTS)

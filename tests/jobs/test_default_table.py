@@ -128,6 +128,7 @@ VARIANTS = {
 }
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.thorough
 @pytest.mark.parametrize("variant", VARIANTS)
 def test_the_default_metrics_suit_other_models_and_players(variant):
@@ -170,6 +171,7 @@ def test_python_has_the_same_default():
     assert ["imputed" in name for name in list_marked_columns(comparison)] == [True, True]
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize(
     ("arguments", "n_marked"),
     [

@@ -58,7 +58,7 @@ def build_classifier():
     return torch.nn.Sequential(*layers)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_held_out_faces_are_recognised_and_get_curves(celeba):
     pack_and_enrol("source.held_out=0.2")
     assert run_job_inline(*EVALUATE, *RECOGNISER) == 0
@@ -69,7 +69,7 @@ def test_held_out_faces_are_recognised_and_get_curves(celeba):
         assert len(row["probability"]) == 5
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_models_of_the_official_training_split_are_refused(celeba):
     pack_and_enrol()
     classifier = build_classifier()

@@ -51,6 +51,7 @@ def test_an_experiment_lists_metrics_unless_the_command_does(text, argument, nam
     assert "seed" not in argument or settings["metrics"][names[1]]["seed"] == 1
 
 
+@pytest.mark.slow
 def test_each_setting_of_a_metric_has_its_own_column(without_report):
     paper.run("-m", METHODS, "metrics=[mine.py:kept]", "metrics.kept.share=0.1,0.9")
     table = {row["method"]: row for row in load_comparison("run").table.to_pylist()}
@@ -122,7 +123,7 @@ def test_early_stopping_uses_the_first_metric(without_report, capsys):
         paper.run(*until, "metrics=[sanity,regions]")
 
 
-@pytest.mark.sampled(every=2)
+@pytest.mark.slow
 @pytest.mark.parametrize("unit", [1e-4, pytest.param(1e4, marks=pytest.mark.thorough)])
 def test_a_regression_check_finds_a_loss_in_the_last_metric_at_any_scale(unit, without_report):
     metrics = ("metrics=[regions,average_drop,mine.py:logit]", f"metrics.logit.unit={unit}")
@@ -143,7 +144,7 @@ def test_a_regression_check_finds_a_loss_in_the_last_metric_at_any_scale(unit, w
         paper.check("new.pth", "tolerance.metrics.logits=1")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_baseline_outlives_its_directory_and_an_older_one_stops_the_check(without_report):
     paper.run(METHODS)
     paper.promote()

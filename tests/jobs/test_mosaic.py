@@ -160,7 +160,7 @@ def test_regression_check_notices_a_checkpoint_whose_explanations_ignore_the_cla
     assert [x["word"] for x in quantities if x["kind"] == "mosaic"] == ["regression"]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_python_runs_the_list_with_superpixels_of_the_mosaic():
     settings = [*pets.SETTINGS[2:3], "players=slico", "players.region_size=8"]
     settings += ["model.output=softmax"]
@@ -181,7 +181,7 @@ def test_too_few_images_of_other_classes_are_refused_before_any_row(job):
     assert not Path("run/results").exists()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_column_without_any_value_has_the_name_of_its_metric():
     Path("mine.py").write_text(
         "def ours(model, images, targets):\n"

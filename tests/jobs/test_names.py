@@ -61,6 +61,7 @@ def test_file_names_and_legends_hold_only_what_differs(project):
         assert legend == ["Saliency", "refined, alpha=0.25", "refined, alpha=2"]
 
 
+@pytest.mark.slow
 def test_grids_show_each_method_once_and_ten_images_on_a_page(project):
     config = FiguresConfig(out="run", keys=list(map(str, range(11))), plugins=["tests", "torch"])
     figures = dict(draw_grids(config, MethodStyles()))

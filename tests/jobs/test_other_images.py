@@ -62,6 +62,7 @@ def list_recomputed(before, after):
     return {name[0] for name in before if before[name] != after[name]}
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.usefixtures("without_report")
 @pytest.mark.parametrize("settings", [MOSAIC, DONORS])
 def test_one_archive_for_each_class_gives_the_rows_of_one_tar(settings):
@@ -71,6 +72,7 @@ def test_one_archive_for_each_class_gives_the_rows_of_one_tar(settings):
     assert_same_results(run(*settings, data="archives", out="archived"), run(*settings))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_report")
 def test_three_unlabelled_images_of_another_class_suffice():
     write_tar("tars/all.tar", [*(f"cat{x}" for x in range(150)), *DOGS[:3]], labelled=False)
@@ -78,6 +80,7 @@ def test_three_unlabelled_images_of_another_class_suffice():
     assert [sorted(row["mosaic_keys"]) for row in rows.values()] == [DOGS[:3]] * 4
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_report")
 @pytest.mark.parametrize("new_class", ["dog", "cat"])
 def test_a_changed_image_recomputes_only_the_mosaics_that_show_it(new_class, capsys):
@@ -93,6 +96,7 @@ def test_a_changed_image_recomputes_only_the_mosaics_that_show_it(new_class, cap
     assert_same_results(after, run(*MOSAIC, out="fresh"))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_report")
 def test_a_finished_run_with_a_cached_plan_notices_a_tar_beyond_its_limit():
     model = ("model=timm", "model.name=test_resnet", "model.weights=random")
@@ -108,6 +112,7 @@ def test_a_finished_run_with_a_cached_plan_notices_a_tar_beyond_its_limit():
     assert contents[0].isdisjoint(contents[1])
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_report")
 def test_an_order_is_not_reused_after_its_donor_has_changed():
     settings = (*DONORS, "methods=[moxi_insertion]")
@@ -143,6 +148,7 @@ def test_mosaics_with_a_replaced_partner_stay_out_of_tables_until_they_are_compu
     assert count_images() == [24] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_report")
 def test_each_split_keeps_its_own_partners(capsys):
     write_tar("tars/train/0.tar", CATS[:6] + DOGS[:6])
@@ -155,6 +161,7 @@ def test_each_split_keeps_its_own_partners(capsys):
     assert "nothing to compute" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_join_takes_different_tars_but_no_second_mosaic_of_an_image():
     for part in range(2):
         write_tar(f"tars/{part}.tar", CATS[part::2] + DOGS[part::2])

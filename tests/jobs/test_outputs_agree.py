@@ -90,6 +90,7 @@ def test_each_mean_of_a_run_has_one_value_and_one_mark(project):
                 assert ("*" in cell or parsers.BOLD in cell) == (record[f"{name}/mark"] == "best")
 
 
+@pytest.mark.slow
 def test_each_mean_of_a_sweep_has_one_value_and_each_cell_one_name(project):
     out, text = project[0] / "sweep", project[1]["sweep"]
     cells = {f"grid={x}, {y}": (f"grid{x}", y) for x in (3, 2) for y in ("zero", "blur")}
@@ -123,6 +124,7 @@ def read_marked_means(rows) -> set[tuple[str, str | None]]:
     }
 
 
+@pytest.mark.slow
 def test_no_mark_and_no_verdict_of_a_sweep_contradicts_another(project):
     out, text = project[0] / "sweep", project[1]["sweep"]
     page = (out / "report/index.html").read_text()
@@ -224,6 +226,7 @@ def test_the_protocol_claims_exactly_the_stored_comparisons(project, out):
         assert re.search(r'MoXI[^.]* had optimised "insertion AUC, patches', protocol)
 
 
+@pytest.mark.slow
 def test_the_protocol_claims_no_test_of_too_few_images(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     paper.create_project(4)
@@ -231,6 +234,7 @@ def test_the_protocol_claims_no_test_of_too_few_images(tmp_path, monkeypatch):
     assert "paired tests" not in load_comparison("run").protocol
 
 
+@pytest.mark.slow
 def test_a_metric_has_no_best_method_until_it_declares_a_direction(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     paper.create_project(6)

@@ -29,7 +29,7 @@ LABELS = {
 """The label of each image in the test split of each dataset."""
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     ["folder", *(pytest.param(name, marks=pytest.mark.slow) for name in ("cub", "celeba"))],

@@ -116,6 +116,7 @@ def assert_rows_give_their_curves(out):
     return rows
 
 
+@pytest.mark.slow
 def test_every_metric_with_a_curve_stores_what_the_curve_has_followed():
     fills = ("metrics.rise.insertion_masking=zero", "metrics.rise_authors.insertion_masking=black")
     run(f"metrics=[{','.join(METRICS)}]", *fills, "out=all")

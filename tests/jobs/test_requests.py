@@ -69,7 +69,7 @@ def stop_after_some_images(monkeypatch):
             run_job_inline("run", "pets", *SETTINGS)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_report")
 def test_an_export_calls_a_stopped_run_incomplete_until_it_is_withdrawn(monkeypatch, capsys):
     def export_steps():
@@ -86,7 +86,7 @@ def test_an_export_calls_a_stopped_run_incomplete_until_it_is_withdrawn(monkeypa
     assert "incomplete" not in export_steps() and list_keys() == keys
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_stopped_run_covers_both_classes_and_is_incomplete_until_it_is_repeated(
     monkeypatch, capsys
 ):
@@ -119,7 +119,7 @@ def test_a_run_that_dies_before_its_first_row_has_recorded_its_request(monkeypat
     assert check.expected == check.missing.count == 7 * 4
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_stop_just_after_the_preview_counts_the_images_of_the_preview(monkeypatch):
     monkeypatch.setattr(main_job, "PREVIEW_THRESHOLD_S", 0.0)
     stop_when(monkeypatch, Path("run/report/index.html").exists)
@@ -128,8 +128,7 @@ def test_a_stop_just_after_the_preview_counts_the_images_of_the_preview(monkeypa
     assert len(list_keys()) == 8
 
 
-@pytest.mark.sampled(every=2)
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("axis", [("dataset.limit=5,20",), ("dataset.limit=9", "dataset.seed=1,2")])
 def test_each_cell_of_a_sweep_over_images_has_the_mean_of_its_own_images(axis):
     assert run_job_inline("run", "-m", "pets", *SETTINGS, *axis) == 0

@@ -88,6 +88,7 @@ def test_each_method_explains_an_image_once_for_all_metrics(first_run):
     assert "out is whole" in capture(verify, "out=out")
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize("judge", ["regions", "energy"])
 def test_the_rows_equal_those_of_a_run_with_one_judge(first_run, judge):
     run_and_count(f"metrics=[{judge}]", f"out={judge}")
@@ -97,6 +98,7 @@ def test_the_rows_equal_those_of_a_run_with_one_judge(first_run, judge):
             assert joint[identity][column] == row[column]
 
 
+@pytest.mark.slow
 def test_the_rows_of_further_maskings_equal_those_of_a_run_with_each_alone(project, without_report):
     metrics = "metrics=[regions,rise,energy]"
     _, counts = run_and_count(metrics, "curve_maskings=[blur,donors]", "out=joint")
@@ -121,6 +123,7 @@ def test_a_further_masking_that_fails_leaves_the_other_rows_whole(
     assert statuses == {("zero", "ok"), ("donors", "failed"), ("blur", "ok")}
 
 
+@pytest.mark.slow
 def test_added_metrics_repeat_no_search_and_each_heatmap_once(project):
     before = read_rows("out")
     _, counts = run_and_count("metrics=[srg,smdl_iclr,average_drop,regions]", "out=out")
@@ -146,6 +149,7 @@ def test_a_metric_that_applies_to_no_method_keeps_its_column(project):
         run_and_count("methods=[random_0]", "metrics=[entropy]", "out=out")
 
 
+@pytest.mark.slow
 def test_a_removed_box_fails_only_the_rows_that_need_it(project):
     boxes = Path("pets/boxes.csv")
     boxes.write_text("\n".join(boxes.read_text().splitlines()[:-1]))
@@ -155,6 +159,7 @@ def test_a_removed_box_fails_only_the_rows_that_need_it(project):
         assert (record["pointing/n"], record["insertion AUC over patches/n"]) == (3, 4)
 
 
+@pytest.mark.slow
 def test_a_repeated_run_with_masks_reads_no_image_again(project):
     for path in Path("pets").glob("*/*.png"):
         mask = Path("masks", *path.parts[1:])
@@ -194,6 +199,7 @@ def test_the_latex_compiles(project):
     check_latex_files("out")
 
 
+@pytest.mark.slow
 def test_further_maskings_apply_only_to_curves_and_are_not_marked_as_optimised(project):
     _, counts = run_and_count("metrics=[regions,pointing]", "curve_maskings=[blur]", "out=out")
     record = read_table("out")["moxi_fast"]
@@ -201,6 +207,7 @@ def test_further_maskings_apply_only_to_curves_and_are_not_marked_as_optimised(p
     assert not counts and marks == ["true", "true", "false", "false", "false"]
 
 
+@pytest.mark.slow
 def test_methods_of_one_name_and_other_settings_do_not_share_a_line(project):
     run_and_count("metrics=[srg]", "methods.random_0.seed=7", "out=out")
     records = load_comparison("out").table.to_pylist()

@@ -64,6 +64,7 @@ def test_the_terminal_gives_the_table_and_the_best_method_in_25_lines(output):
     assert "if they are ranked one by one" in Path("out/report/index.html").read_text()
 
 
+@pytest.mark.slow
 def test_the_results_are_logged_offline_by_default(output):
     for text in (output, capture(aggregate, "out=out")):
         assert "To upload it, run: pixel-quorum sync out=out" in text
@@ -120,6 +121,7 @@ def test_figures_draws_the_curves_even_if_the_grids_need_a_plugin(output, monkey
         capture(figures, "out=out", "formats=[svg]", "keys=[cat/000]")
 
 
+@pytest.mark.slow
 def test_figures_draws_a_grid_of_the_chosen_images(output):
     paths = capture(figures, "out=out", "formats=[svg]", "keys=[dog/001]", "quantities=[top1]")
     assert "insertion_grid.svg" in paths
@@ -127,6 +129,7 @@ def test_figures_draws_a_grid_of_the_chosen_images(output):
     assert all(text in grid for text in (">dog<", "Saliency", "$1_$")) and ">cat<" not in grid
 
 
+@pytest.mark.slow
 def test_show_prints_the_gains_and_writes_the_format_of_its_file(output):
     printed = capture(show, "out=out", "key=cat/000", "file=one.PDF")
     assert Path("one.PDF").read_bytes().startswith(b"%PDF")

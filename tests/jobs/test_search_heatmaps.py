@@ -117,6 +117,7 @@ def test_a_random_order_keeps_its_ranks():
     assert totals == [PATCH**2 * sum(range(GRID**2 + 1))] * 6
 
 
+@pytest.mark.slow
 def test_stored_orders_get_the_same_values_without_a_search(monkeypatch, without_report):
     assert run_job_inline("run", *RUN, "metrics=[regions]", "out=later") == 0
     explain_image = Subset.explain
@@ -146,6 +147,7 @@ def test_orders_without_their_gains_are_not_scored_by_rank_on_another_model(with
         assert ("did not store the gains" in str(row["error"])) == (row["method"] in SEARCHES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_gains", [True, False])
 def test_a_check_measures_the_map_in_the_boxes_unless_its_baseline_has_no_gains(has_gains):
     baseline, out = ("run", "night") if has_gains else ("early", "early_night")
@@ -200,6 +202,7 @@ def test_only_the_export_of_gains_has_the_new_map():
         assert heat.values == pytest.approx(enlarge(1 - np.argsort(row["order"]) / 63), abs=1e-6)
 
 
+@pytest.mark.slow
 def test_the_report_and_the_figures_draw_the_map(monkeypatch):
     drawn, tint_image = [], overlays.tint_image
     monkeypatch.setattr(overlays, "tint_image", lambda *x: drawn.append(x[1]) or tint_image(*x))

@@ -200,7 +200,7 @@ def test_report_hides_a_command_that_an_earlier_release_has_recorded():
     assert "kept" in shown and not any(secret in shown for secret in (*secrets, "host"))
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_audit_and_regression_check_hide_a_pipe():
     secrets = make_secrets(len(IN_COMMANDS), seed=5)
     source = (build_pipe("val-{0..1}.tar", secrets), "dataset.allow_pipe=true")

@@ -46,6 +46,7 @@ def read_caption() -> str:
     return " ".join(Path("out/tables/results.tex").read_text().split()).replace("\\_", "_")
 
 
+@pytest.mark.slow
 def test_renaming_keeps_the_table_and_pooling_is_said(capsys):
     evaluate("pets", "dataset.limit=3", "dataset.seed=null", "methods=[saliency,random_0]")
     run_job_inline("run", "pets", *RUN, "dataset.limit=4", "dataset.seed=1")
@@ -66,6 +67,7 @@ def test_renaming_keeps_the_table_and_pooling_is_said(capsys):
     assert "with 4 images." in capsys.readouterr().out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", ["dataset.limit=4", "dataset.per_class=2"])
 def test_a_limit_draws_a_random_sample_that_is_the_same_every_time(size):
     def select(out, *words):
@@ -90,6 +92,7 @@ def test_splits_are_pooled_on_request():
     assert "on 8 images of parted." in read_caption()
 
 
+@pytest.mark.slow
 def test_the_splits_of_separate_commands_are_not_pooled_unasked(capsys):
     evaluate("parted", "dataset.split=train", "dataset.limit=3")
     evaluate("parted", "dataset.split=val")
@@ -108,7 +111,7 @@ def test_the_splits_of_separate_commands_are_not_pooled_unasked(capsys):
     assert "with 4 images." in capsys.readouterr().out
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_each_cell_of_a_sweep_over_splits_has_the_mean_of_its_own_images():
     run_job_inline("run", "parted", *RUN, "-m", "dataset.split=train,val")
     rows = RunDir("out", CURVES).read(["key", "value"], objective="insertion").to_pylist()
@@ -130,7 +133,7 @@ def test_a_listed_image_that_is_missing_stops_the_run():
         evaluate("parted", "dataset.keys=chosen.txt")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_renaming_keeps_the_statistics_until_another_command_computes():
     evaluate("pets", "dataset.per_class=2")
     run_job_inline("aggregate", *QUICK, "subset=label:1", "confidence=0.8")
@@ -152,7 +155,7 @@ def test_a_sample_that_has_changed_with_its_folder_is_said_to_be_pooled():
     assert "3 images of pets (pooled with those that an earlier command" in read_caption()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_join_pools_two_splits_only_on_request():
     for name, choice in {"a": "split=train", "b": "split=val"}.items():
         evaluate("parted", f"dataset.{choice}", f"out=split-{name}")

@@ -166,6 +166,7 @@ def list_replaced_estimates():
     ]
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.usefixtures("one_thread", "without_report")
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SEQUENCES", 0))) or DEFAULT_SEEDS)

@@ -67,14 +67,14 @@ def test_unknown_setting_is_reported_without_heavy_imports():
     assert packages & HEAVY_PACKAGES == set()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_verify_needs_no_pytorch(tmp_path):
     output, packages = run_and_list_imports("pixel_quorum.jobs.verify", f"out={tmp_path}")
     assert "The directory has no rows" in output
     assert "pyarrow" in packages and packages & {"torch", "ray", "scipy", "wandb"} == set()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_submission_status_needs_no_pytorch(tmp_path):
     job = [
         "pixel_quorum",

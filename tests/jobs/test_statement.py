@@ -155,7 +155,7 @@ def test_a_run_of_only_pixel_curves_states_no_patches():
     assert "patches" not in capture("run", "report=false", *words)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_regression_check_states_its_own_checkpoint():
     capture("run", "report=false", *DATA, *NETWORK, STATED, "methods=[random_0]", "out=promoted")
     check_arguments = ("baseline=main", "plugins=[tests]")
@@ -181,7 +181,7 @@ def transform(image: Image.Image) -> torch.Tensor:
     return torch.tensor(np.asarray(image.resize((32, 32))) / 255).permute(2, 0, 1).float()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_module_from_python_is_stated_without_an_alarm(capsys, without_report):
     result = compare_methods(
         pets.network(), "pets", methods="random_0", transform=transform, out="python", workers=0

@@ -55,6 +55,7 @@ def read_scores(**options):
     return pixel_quorum.load_comparison("run", **options).scores
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize("source", ["folder", "list"])
 def test_later_commands_do_not_list_the_images_again(source, monkeypatch):
     run(SOURCES[source])
@@ -65,6 +66,7 @@ def test_later_commands_do_not_list_the_images_again(source, monkeypatch):
     assert run_job_inline(*show(source), "out=../run") == 0
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize("source", ["list", "tar"])
 def test_corrected_attributes_are_followed_and_corrected_labels_need_the_run(source):
     run(SOURCES[source])
@@ -88,6 +90,7 @@ def test_a_replaced_image_is_noticed_but_a_copied_image_is_not():
         read_scores()
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize("is_copied", [False, True])
 def test_a_file_that_moves_to_another_class_has_a_changed_label(is_copied):
     run("photos")
@@ -155,6 +158,7 @@ def test_two_tars_with_one_name_do_not_share_the_default_directory(flags):
         run_job_inline("run", "other/pets.tar", *settings, *flags)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["list", "tar"])
 def test_a_usual_column_gives_the_subjects_also_once_the_images_are_gone(source):
     def read_bounds(out="run"):

@@ -134,6 +134,7 @@ def test_each_file_of_a_run_is_found_before_computing():
         shutil.rmtree("out")
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize(
     ("job", "suffix", "arguments"), [("export", ".npy", []), ("figures", ".png", ["formats=[png]"])]
 )

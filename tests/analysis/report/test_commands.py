@@ -93,6 +93,7 @@ def test_a_sweep_from_a_folder_of_presets_is_reproduced_with_its_statistics(proj
     assert_reproduced("run")
 
 
+@pytest.mark.slow
 def test_the_last_rows_of_a_join_are_reproduced_from_its_sources(project):
     for number, method in enumerate(("saliency", "gradcam")):
         arguments = (*paper.SETTINGS, "model.weights=first.pth", f"methods=[{method}]")
@@ -102,6 +103,7 @@ def test_the_last_rows_of_a_join_are_reproduced_from_its_sources(project):
     assert_reproduced("all", "part0", "part1")
 
 
+@pytest.mark.slow
 def test_a_call_from_python_is_reproduced_and_its_protocol_names_the_arguments(project):
     def ours(model, images, targets, alpha=1.0, beta=2, folder="private"):
         return images.std(1) ** alpha + beta

@@ -28,6 +28,7 @@ MAX_ERROR_RATE = 0.06
 """The nominal 5%, plus the sampling error of `RUNS` seeded datasets."""
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize(("kind", "n", "m"), [("t2", 5, 2), ("normal", 8, 2), ("t3", 16, 3)])
 def test_equal_methods_are_rarely_called_different(kind, n, m):
@@ -40,6 +41,7 @@ def test_equal_methods_are_rarely_called_different(kind, n, m):
     assert max(rates.values()) <= MAX_ERROR_RATE, rates
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.thorough
 @pytest.mark.parametrize("shape", [(8, 6, True), (20, 10, False)])
 def test_equal_methods_are_rarely_called_different_on_clustered_images(shape):

@@ -86,7 +86,7 @@ def test_few_players_are_searched_exactly():
     )
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_vit_uses_probes_only_with_token_drop():
     vit = build_small_vit()
     image_CHW = torch.randn(3, *vit.input_hw, generator=torch.Generator().manual_seed(0))

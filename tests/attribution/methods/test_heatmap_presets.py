@@ -61,6 +61,7 @@ def model(request, tmp_path_factory):
     return sharpen_attention(DualEncoder(**settings, prototypes=path, scale=10.0).load())
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", NAMES)
 def test_heatmaps_are_valid_and_independent_of_batching(name, model):

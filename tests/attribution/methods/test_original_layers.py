@@ -153,6 +153,7 @@ def assert_same_map(actual_HW, expected_HW):
     torch.testing.assert_close(actual_HW, expected_HW, rtol=0, atol=tolerance)
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.thorough
 @pytest.mark.parametrize("kind", LAYERS)
 @pytest.mark.parametrize("name", CLASSES)

@@ -214,7 +214,7 @@ def read_rows(out="run"):
     return by_id
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
 def test_captum_by_name_gives_the_rows_of_its_stored_heatmaps(project, workers, forked_worker_env):
     methods, paths = [], []
@@ -277,7 +277,7 @@ def test_a_missing_folder_of_heatmaps_stops_the_run_at_once(project):
         score_heatmaps("absent")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_sweep_and_a_check_tell_reused_heatmaps_from_renewed_ones(project, monkeypatch, capsys):
     torch.save(pets.network(grass=3.01).state_dict(), "new.pth")
     ramp_hw = np.arange(16).reshape(4, 4)

@@ -71,7 +71,7 @@ def test_kernel_shap_of_all_coalitions_is_the_shapley_value():
         )
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_shapley_estimators_and_shapiq_agree_with_exact_values():
     from shapiq import Game as ShapiqGame
     from shapiq.game_theory.exact import ExactComputer

@@ -70,6 +70,7 @@ ENTROPY = differentiate(lambda logits, _: logits.softmax(0) @ logits.log_softmax
 LIME = fit_surrogate(lambda _, target: target)
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.parametrize(
     ("method", "expected"),
     [
@@ -87,6 +88,7 @@ def test_function_explains_the_target_or_no_class(network, photo, target, method
     np.testing.assert_allclose(result.scores[0], scores_N, atol=1e-3 * scores_N.abs().max())
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.parametrize(
     ("method", "cause"),
     [
@@ -135,6 +137,7 @@ def test_trial_refuses_a_turned_heatmap_and_another_classifier(network, photo, t
             compare(method)
 
 
+@pytest.mark.slow
 def test_trial_refuses_the_released_network_in_place_of_a_fine_tuned_one(network, photo, tmp_path):
     def built_once(model, images, targets):
         return GRADIENT(network, images, targets)

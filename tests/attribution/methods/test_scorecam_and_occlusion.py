@@ -50,6 +50,7 @@ def scale_to_unit_range(map_HW: torch.Tensor) -> torch.Tensor:
     return (map_HW - map_HW.min()) / (map_HW.max() - map_HW.min())
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.thorough
 def test_score_cam_matches_torchcam(model):
     x, targets = make_images(model), [1, 3]
@@ -142,6 +143,7 @@ def test_score_cam_weights_follow_read_setting(channel_model):
         assert_close(heat_HW, expected)
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.thorough
 @pytest.mark.parametrize("method", [ScoreCam(), Occlusion()], ids=str)
 def test_batches_stay_within_token_budget(tiny_model, method, monkeypatch):

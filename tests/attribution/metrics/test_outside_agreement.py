@@ -22,6 +22,7 @@ def test_every_preset_has_outside_values():
     assert {*OUTSIDE, *protocols.CHEFER_METRICS, *in_plain_loops} == set(list_presets("metrics"))
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.thorough
 @pytest.mark.usefixtures("one_thread")
 @pytest.mark.parametrize("metric", OUTSIDE)
@@ -43,14 +44,14 @@ def examples(tmp_path, one_thread):
     return tmp_path
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("target", ["prediction", "label"])
 def test_table_equals_that_of_chefers_scripts(examples, target):
     table = protocols.compute_chefer_table(examples, AUTHORS[target]["heatmaps"], target, examples)
     assert table == pytest.approx(AUTHORS[target]["values"], abs=0.001)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_curves_equal_those_of_tis(examples):
     tis = AUTHORS["tis"]
     curves = protocols.compute_tis_curves(examples, tis["heatmaps"], tis["steps"], examples)

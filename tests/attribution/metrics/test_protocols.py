@@ -138,7 +138,7 @@ def test_accuracy_without_labels_is_refused():
         paper.run("methods=[random_0]", "metrics=[chefer_positive]")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("project")
 def test_miou_is_pooled_in_a_sweep_and_passes_a_regression_check():
     masks = np.stack([np.tile(np.arange(32) < width, (32, 1)) for width in (2, 5, 20, 30)])

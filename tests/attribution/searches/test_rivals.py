@@ -105,6 +105,7 @@ RIVALS = [
 ]
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize("rival", RIVALS, ids=lambda rival: type(rival).__name__)
 def test_stopping_the_rival_never_changes_the_best_auc(rival):

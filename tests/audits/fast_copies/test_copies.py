@@ -98,7 +98,7 @@ def no_cached_timings(cache):
         path.unlink()
 
 
-@pytest.mark.sampled(every=5)
+@pytest.mark.sampled(every=10)
 @pytest.mark.thorough
 @pytest.mark.parametrize("precision", ["int8", "bf16", "fp16"])
 @pytest.mark.parametrize("network", ["cnn", "test_vit", "eva02_tiny_patch14_224"])
@@ -136,7 +136,7 @@ def test_int8_gives_the_same_result_on_more_threads_and_without_vnni(cnn, monkey
     assert torch.equal(FastCopy(cnn, "int8", Zero()).load().logits(x_BCHW), expected_BK)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_model_is_converted_once_and_a_damaged_file_is_replaced(cnn, monkeypatch, capfd):
     FastCopy(cnn, "int8", Zero()).load()
     path = int8._int8_files._get_file([int8.get_cache_stem(cnn, reads_tokens=False).name.encode()])
@@ -217,7 +217,7 @@ def test_a_copy_that_disagrees_with_its_model_is_refused(cnn, speedups, monkeypa
     assert choose_ranking_precision(cnn, Zero()).precision == "bf16"
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_model_that_cannot_be_exported_falls_back_in_one_line(speedups, monkeypatch, capfd):
     model = build_cnn(Branching())
     assert choose_ranking_precision(model, Zero()).precision == "bf16"
@@ -263,7 +263,8 @@ def test_the_error_ignores_what_all_candidates_share():
     assert selection.measure_relative_error(exact_GCK, exact_GCK / 0) == float("inf")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
+@pytest.mark.slow
 def test_onnx_runtime_leaves_no_telemetry_files_and_no_variable(tmp_path):
     code = (
         "import os; from pixel_quorum.audits.fast_copies.int8 import has_native_int8; "

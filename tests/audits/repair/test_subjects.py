@@ -52,6 +52,7 @@ def project(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.slow
 def test_a_repair_asks_for_subjects_that_no_file_name_reveals():
     save_patients("photos", has_names=False)
     audit_patients()

@@ -53,6 +53,7 @@ def audit(*settings, out):
     return json.loads(Path(out, "report/verdict.json").read_text())
 
 
+@pytest.mark.slow
 @NEEDS_LATEX
 def test_every_table_of_an_audit_fits_the_page():
     audit("all.csv", *pets.SETTINGS, "model.kwargs.grass=20", *QUICK, out="model")

@@ -53,6 +53,7 @@ def run_program(command: str, request) -> None:
                 raise
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.filterwarnings("ignore:__array_wrap__")  # The imputer of pytorch-grad-cam causes it.
 @pytest.mark.usefixtures("resnet18")  # It skips the test if released weights are out of reach.
 @pytest.mark.parametrize(

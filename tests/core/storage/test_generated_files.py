@@ -135,7 +135,7 @@ def test_damaged_part_is_read_or_raises_usage_error(tmp_path, changes):
     check_damaged_part(tmp_path, changes)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @fuzz_settings(50)
 @given(columns=tables, metadata=json_or_bytes)
 def test_foreign_part_is_read_or_raises_usage_error(tmp_path, columns, metadata):

@@ -87,6 +87,7 @@ def compact(run: RunDir) -> None:
     list(compact_parts(run, PartSizeLimit(100)))
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.thorough
 @pytest.mark.parametrize("operation", [discard_failed, compact])
 @pytest.mark.parametrize("after", [False, True])

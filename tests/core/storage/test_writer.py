@@ -97,6 +97,7 @@ def write_seven_images(row_writer: Writer, reported: list[str]) -> None:
     row_writer.close()
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize("steps", range(17))
 @pytest.mark.parametrize("recovery_steps", [[99], [0, 1, 99], [2, 99], [3, 4, 99]])

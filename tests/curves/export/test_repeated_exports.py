@@ -136,6 +136,7 @@ def test_a_repeated_export_equals_a_first_export_after_every_change(seed):
             assert read_export(name) == expected, (change.__name__, name)
 
 
+@pytest.mark.slow
 def test_the_last_commands_export_keeps_current_results_and_drops_edited_ones():
     project = Project(0)
     project.run()
@@ -159,6 +160,7 @@ def test_the_last_commands_export_keeps_current_results_and_drops_edited_ones():
         assert kept.items() <= read_export(name).items(), "No name depends on the other results."
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.parametrize("name", ["heat-zarr", "mask-png", "mask-tar"])
 def test_a_killed_export_is_resumed_and_leaves_nothing_behind(name, monkeypatch):
     project, write_maps = Project(0), MapWriter._write_maps

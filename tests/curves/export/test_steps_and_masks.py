@@ -196,6 +196,7 @@ def test_a_pair_has_the_interaction_of_a_second_step_for_both_objectives():
         assert row.interaction == pytest.approx(after - alone, abs=1e-3)
 
 
+@pytest.mark.slow
 def test_the_manuals_queries_give_the_values_of_a_plain_loop():
     (queries,) = read_code_blocks(DOCS / "exports.md", "sql")
     means, first_patches, strongest = (duckdb.sql(x).fetchall() for x in queries.split(";")[:3])

@@ -48,6 +48,7 @@ def list_shown_keys(out: str) -> str:
     return "".join(sorted(open_rows(out, CURVES).read(objective="deletion")["key"].to_pylist()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("change", "cause"), CHANGES.values(), ids=CHANGES)
 def test_two_versions_are_refused_unless_the_source_is_known_to_be_newer(change, cause):
     run("a", BOTH)
@@ -69,6 +70,7 @@ def test_two_versions_are_refused_unless_the_source_is_known_to_be_newer(change,
         assert_nothing_to_compute(out, BOTH)
 
 
+@pytest.mark.slow
 def test_edit_is_compared_with_its_previous_version_and_can_be_undone():
     run_slices(OURS)
     join_runs("all", ["part-*"])
@@ -148,6 +150,7 @@ def test_rows_of_another_release_are_refused_under_any_label_of_the_model(change
     assert_refused("two versions of gradcam. Its settings are equal")
 
 
+@pytest.mark.slow
 def test_metric_of_another_release_is_refused_for_a_function_at_another_path(monkeypatch):
     Path("theirs").mkdir()
     shutil.copy("mine.py", "theirs/mine.py")
@@ -157,6 +160,7 @@ def test_metric_of_another_release_is_refused_for_a_function_at_another_path(mon
     assert_refused("two versions of ours. Its settings are equal")
 
 
+@pytest.mark.slow
 def test_join_follows_a_source_into_a_new_release_once_its_old_rows_are_gone(monkeypatch):
     run_slices(BOTH)
     join_runs("all", ["part-*"])
@@ -192,6 +196,7 @@ def test_patched_gradients_stay_recorded_and_are_not_mixed_with_others():
     assert_nothing_to_compute("all", "methods=[gradcam]")
 
 
+@pytest.mark.slow
 def test_common_rows_reveal_a_change_if_the_trials_had_different_images():
     run("a", OURS, "metrics=[sparseness]")
     Path("photos/0.png").unlink()
@@ -200,6 +205,7 @@ def test_common_rows_reveal_a_change_if_the_trials_had_different_images():
     assert_refused("two versions of its code")
 
 
+@pytest.mark.slow
 def test_old_rows_of_a_source_that_stopped_after_its_new_trial_are_refused():
     run("a", OURS)
     Path("channel.txt").write_text("1")
@@ -234,6 +240,7 @@ def test_removed_image_is_left_out_until_it_returns(noticed_in):
     assert read_rows("all") == read_rows("a")
 
 
+@pytest.mark.slow
 def test_run_notices_an_image_that_changed_between_two_slices():
     run("part-0", "dataset.slice=0/2")
     save_image("photos/2.png", 20)
@@ -244,6 +251,7 @@ def test_run_notices_an_image_that_changed_between_two_slices():
     assert read_rows("all") == read_rows("single")
 
 
+@pytest.mark.slow
 def test_same_images_under_other_names_never_count_twice(caplog):
     run("a")
     write_tar(Path("0.tar"), {path.name: path.read_bytes() for path in Path("photos").iterdir()})

@@ -34,6 +34,7 @@ def interrupt(out: str, how: str) -> None:
         shutil.rmtree(f"{out}/results")
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize("how", ["stopped", "killed"])
 def test_unfinished_target_is_marked_until_its_command_is_repeated(how):
     run("baselines")
@@ -49,6 +50,7 @@ def test_unfinished_target_is_marked_until_its_command_is_repeated(how):
     assert not join_runs("copy", ["mine"]).gaps
 
 
+@pytest.mark.slow
 def test_run_unmarks_only_the_results_that_it_completes():
     run("part-0", BOTH, "dataset.slice=0/2")
     join_runs("all", ["part-0"])
@@ -61,6 +63,7 @@ def test_run_unmarks_only_the_results_that_it_completes():
     assert not lacks_rows(RunDir("all", CURVES))
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.parametrize("how", ["stopped", "killed", "killed at once"])
 def test_deleted_unfinished_source_counts_until_another_covers_its_slice(how):
     run_slices()
@@ -72,6 +75,7 @@ def test_deleted_unfinished_source_counts_until_another_covers_its_slice(how):
     assert not join_runs("all", ["retry"]).gaps
 
 
+@pytest.mark.slow
 def test_slices_that_shifted_between_two_joins_stay_marked():
     run("part-0", "dataset.slice=0/2")
     join_runs("all", ["part-0"])
@@ -87,6 +91,7 @@ def test_slices_that_shifted_between_two_joins_stay_marked():
     assert not join_runs("all", ["later/retry"]).gaps
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.parametrize(
     ("setting", "clause"),
     [
@@ -104,6 +109,7 @@ def test_slices_with_other_settings_name_the_setting_and_both_values(setting, cl
     assert read_gaps("all").count(clause) == 2
 
 
+@pytest.mark.slow
 def test_a_slice_that_is_repeated_under_the_right_name_completes_the_join():
     shutil.copytree("photos", "val")
     run("part-0", "dataset.slice=0/2")
@@ -119,6 +125,7 @@ def test_a_slice_that_is_repeated_under_the_right_name_completes_the_join():
     assert len(read_rows("part-1")) == n_source_rows
 
 
+@pytest.mark.slow
 def test_the_slice_of_an_earlier_release_is_named_as_the_cause_of_an_overlap():
     sample = ("dataset.limit=6", "dataset.name=photos")
     run("elsewhere/new", *sample, "dataset.slice=1/2")
@@ -152,6 +159,7 @@ def test_a_new_slice_is_refused_until_an_overlapping_slice_of_another_division_i
     assert read_rows("quarter") == read_rows("elsewhere/quarter")
 
 
+@pytest.mark.slow
 def test_two_outdated_slices_can_be_renewed_one_after_the_other(caplog):
     run_slices()
     save_image("photos/00.png", 10)

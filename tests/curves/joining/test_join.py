@@ -38,6 +38,7 @@ def aggregate(*arguments: str) -> None:
     assert run_job_inline("aggregate", "gallery=0", "resamples=50", *arguments) == 0
 
 
+@pytest.mark.slow
 def test_function_joined_with_baselines_has_the_paired_tests_of_a_single_run():
     run("single", "methods=[mine.py:ours,gradcam,random_0]")
     shutil.copytree("photos", "elsewhere/photos")
@@ -61,6 +62,7 @@ def test_function_joined_with_baselines_has_the_paired_tests_of_a_single_run():
     assert_nothing_to_compute("all", "methods=[mine.py:ours,gradcam,random_0]")
 
 
+@pytest.mark.slow
 def test_repeat_adds_only_the_rows_by_which_the_sources_have_grown():
     run_slices()
     assert join_runs("all", ["part-*"]).n_added == 2 * N_IMAGES
@@ -78,6 +80,7 @@ def test_repeat_adds_only_the_rows_by_which_the_sources_have_grown():
     assert run_job_inline("verify", "out=all") == 0
 
 
+@pytest.mark.slow
 def test_regression_check_covers_the_tars_of_all_sources_after_these_are_deleted():
     for number, keys in enumerate(("012", "345")):
         members = {f"{key}.png": Path(f"photos/{key}.png").read_bytes() for key in keys}
@@ -93,6 +96,7 @@ def test_regression_check_covers_the_tars_of_all_sources_after_these_are_deleted
     assert_nothing_to_compute("all", BOTH, "dataset.name=photos", data="tars/*.tar")
 
 
+@pytest.mark.slow
 def test_stored_settings_cover_all_slices_after_a_run_of_another_method():
     run_slices()
     join_runs("all", ["part-*"])
@@ -101,6 +105,7 @@ def test_stored_settings_cover_all_slices_after_a_run_of_another_method():
         assert len(list(build_dataset(settings).index())) == N_IMAGES
 
 
+@pytest.mark.slow
 def test_list_of_sweeps_gives_the_table_of_one_sweep():
     run_slices("-m", "masking=zero,blur")
     run("single", "-m", "masking=zero,blur")
@@ -114,6 +119,7 @@ def test_list_of_sweeps_gives_the_table_of_one_sweep():
     assert not folder.exists()
 
 
+@pytest.mark.slow
 def test_other_models_and_metrics_give_the_tables_of_one_directory():
     commands = [("metrics=[regions]",), ("metrics=[sparseness]",), ("model.name=test_convnext",)]
     for number, arguments in enumerate(commands):
@@ -130,6 +136,7 @@ def test_table_explains_a_gap_that_only_one_source_knows():
     assert "The measure sparseness needs scores" in repr(load_comparison(["a", "b"]))
 
 
+@pytest.mark.slow
 def test_last_rows_are_those_of_the_last_commands():
     run("part-0", OURS, "dataset.slice=0/3")
     run_slices()
@@ -139,6 +146,7 @@ def test_last_rows_are_those_of_the_last_commands():
     assert "incomplete" not in last.protocol
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.parametrize("completion", ["source", "joined source", "run"])
 def test_missing_slice_marks_the_results_until_it_arrives(completion):
     run_slices()
@@ -206,6 +214,7 @@ def test_rows_of_the_first_release_keep_their_results():
     assert sorted(joined) == pytest.approx(sorted(expected))
 
 
+@pytest.mark.slow
 def test_rows_travel_to_and_from_s3(monkeypatch):
     run_slices(BOTH)
     with serve_counting_s3() as (_, url):

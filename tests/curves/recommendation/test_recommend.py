@@ -149,7 +149,7 @@ def test_intervals_stay_within_the_possible_range() -> None:
             assert row[low] is None or -1 <= row[low] < row[high] <= 1
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_recommend_writes_advice_and_resumes_without_forward_passes(
     tmp_path: Path, shared_ray: str, demo_shards: str
 ) -> None:

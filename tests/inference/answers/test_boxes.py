@@ -190,7 +190,7 @@ def test_batched_box_curves_equal_single_image_curves(kind):
         np.testing.assert_allclose(single_curve, batched_curve, atol=1e-5)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_gradient_methods_point_at_the_detected_box():
     """The image has a bright square, and a grey square that the detector does not report."""
     network = build_bright_square_detector()
@@ -267,7 +267,7 @@ def test_owlvit_explains_the_selected_phrase_of_its_prompt(tmp_path):
         )
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_grounding_dino_scores_a_phrase_within_the_joined_prompt(tmp_path):
     """The phrase includes a word that is not in the vocabulary."""
     words = ["[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]", ".", "a", "cat", "red"]
@@ -303,7 +303,7 @@ def test_grounding_dino_scores_a_phrase_within_the_joined_prompt(tmp_path):
         assert result.curve[i].probability[-1] == pytest.approx(expected, abs=1e-5)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @torch.no_grad()
 def test_released_weights_from_a_file_match_torchvision(tmp_path, monkeypatch):
     """The batch norms of this release have an epsilon of 0, which the file does not record."""

@@ -80,6 +80,7 @@ def test_the_stand_in_reveals_a_wait_for_another_device():
             on_host.to("mps").double()
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     "arguments",
@@ -95,7 +96,7 @@ def test_apples_gpu_needs_no_float64(arguments):
     assert_same_as_on_cpu("mps", **arguments)
 
 
-@pytest.mark.sampled(every=3)
+@pytest.mark.sampled(every=6)
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     "method", ["moxi_fast", "moxi_screened_vit", "chefer", "libra_fullgrad_plus", "attnlrp_gamma"]

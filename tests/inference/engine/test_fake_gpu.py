@@ -92,8 +92,7 @@ def dry_run_or_skip(model, *, masking: str, method: str, judge: str = "regions")
         raise
 
 
-@pytest.mark.sampled(every=2)
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_methods_neither_wait_for_gpu_nor_mix_devices(gpu_model, monkeypatch, subtests) -> None:
     # The fake GPU has no random generator of its own.
     monkeypatch.setattr(captum, "seed_global_generators", lambda *_: nullcontext())
@@ -106,7 +105,7 @@ def test_methods_neither_wait_for_gpu_nor_mix_devices(gpu_model, monkeypatch, su
             )
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("gpu_model", ["test_vit"], indirect=True)
 def test_no_masking_mixes_devices_and_only_the_imputation_waits(gpu_model, subtests) -> None:
     for masking in list_distinct_presets("masking"):

@@ -30,7 +30,7 @@ class SlantedStripes:
         return slope_HW * count // (height + 2 * width)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("n_images", [24, pytest.param(500, marks=pytest.mark.slow)])
 def test_images_of_different_region_counts_share_full_batches(small_model, n_images):
     methods = {

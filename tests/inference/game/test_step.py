@@ -187,7 +187,7 @@ def test_a_layer_outside_autocast_keeps_its_weights():
     torch.testing.assert_close(actual_C, compute_expected(model, Zero(), [4]), atol=1e-5, rtol=0)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "backend"),
     [

@@ -68,6 +68,7 @@ def test_empty_coalition_shows_fill_and_full_coalition_shows_image(masking, tiny
             torch.testing.assert_close(logits_K, tiny_model.module(input_CHW[None])[0])
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize("kind", KINDS)
 def test_corruption_neither_uses_nor_changes_global_random_state(kind, tiny_model, images):

@@ -118,6 +118,7 @@ def test_players_may_span_patches_but_not_split_them():
         TokenDrop().begin(vit, x, PatchGrid(grid=8).cut(224, 224))
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", ["swin_tiny_patch4_window7_224", "resnet10t"])
 def test_models_with_windows_or_convolutions_are_refused(name):

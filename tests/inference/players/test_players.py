@@ -538,7 +538,7 @@ def build_report(out) -> str:
     return (out / "report" / "index.html").read_text()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_run_supports_label_maps_with_varying_numbers_of_regions(tmp_path, shared_ray):
     members = {}
     for seed, key in enumerate("abcd"):

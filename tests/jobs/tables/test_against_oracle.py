@@ -79,6 +79,7 @@ def format_problems(problems: Iterator[tuple[str, str]]) -> str:
     return "\n".join(f"{text} [{', '.join(names)}]" for text, names in names_by_problem.items())
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.usefixtures("one_thread")
 @pytest.mark.parametrize("seed", range(int(os.environ.get("TABLES", 0))) or DEFAULT_SEEDS)
 def test_every_output_agrees_with_the_oracle(seed, tmp_path, monkeypatch, capsys):

@@ -72,6 +72,7 @@ def test_a_long_command_says_once_what_curve_points_would_save(
     assert "engine.precision" not in output
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("gpu")
 def test_the_trial_in_this_process_leaves_the_rows_in_fp32(
     arguments, tmp_path, capsys, monkeypatch

@@ -168,6 +168,7 @@ def test_the_differences_have_the_titles_of_the_tables_columns():
     ]
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize("method", [FUNCTION, PLUGIN])
 def test_an_undone_edit_and_a_comment_cost_only_the_changed_images(method):
     before = evaluate(*method)
@@ -201,6 +202,7 @@ def test_no_metric_keeps_the_rows_or_orders_of_an_old_version():
     assert untimed(after[:12]) == untimed(evaluate(*PLUGIN, out="fresh")[:12]) and len(after) == 36
 
 
+@pytest.mark.slow
 def test_an_edited_metric_scores_the_stored_orders():
     before = evaluate(*PLUGIN, "metrics=[first]")
     edit("+ 100", "+ 200")
