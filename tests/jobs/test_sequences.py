@@ -1,6 +1,6 @@
 """After any sequence of ordinary steps, a directory gives the results of a new one.
 
-`SEQUENCES=200 pytest tests/jobs/test_sequences.py` tries more of the seeded sequences.
+`SEQUENCES=200 pytest -m '' tests/jobs/test_sequences.py` tries more of the seeded sequences.
 """
 
 import json

@@ -1,8 +1,8 @@
 """Every output of the main job shows the means that an independent oracle computes.
 
-`TABLES=100 pytest tests/jobs/tables` tries more of the seeded cases. The oracle reads only the raw
-files of a case. It repeats the rules for random controls, for the offsets of estimates and for the
-rounding of stored heatmaps, and takes nothing from the stored rows.
+`TABLES=100 pytest -m '' tests/jobs/tables` tries more of the seeded cases. The oracle reads only
+the raw files of a case. It repeats the rules for random controls, for the offsets of estimates and
+for the rounding of stored heatmaps, and takes nothing from the stored rows.
 """
 
 import ast
