@@ -62,6 +62,7 @@ def find_quantity(verdict: dict, kind: str) -> dict:
     return next(quantity for quantity in verdict["quantities"] if quantity["kind"] == kind)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("baseline", [(), ("engine.precision=mixed",)], indirect=True)
 def test_a_certain_regression_runs_no_method_and_equals_that_of_a_whole_check(baseline):
     sound = check("similar.pth")
@@ -103,6 +104,7 @@ def test_an_early_regression_survives_whatever_the_pending_tests_find():
     assert 0 < n_alarms[1] < n_alarms[0]  # Without the pending tests, there would be more alarms.
 
 
+@pytest.mark.slow
 def test_only_an_accepted_verdict_is_promoted(baseline):
     trusted, sound = read_baseline(), check("similar.pth")["checkpoint"]["weights"]
     broken = check("broken.pth")["checkpoint"]["weights"]
@@ -121,6 +123,7 @@ def test_only_an_accepted_verdict_is_promoted(baseline):
     assert promote("night", f"+where.weights='{broken}'", accept="regression") == broken
 
 
+@pytest.mark.slow
 def test_an_old_checkpoint_is_inconclusive_by_its_file_or_by_its_first_check(baseline):
     new = check("similar.pth", "max_age_days=2")
     assert (new["verdict"], new["first_checked"]) == ("pass", None)

@@ -59,6 +59,7 @@ def average_rows(out: str) -> dict[tuple[str, str, str], float]:
     return {key: float(np.mean(own)) for key, own in values.items()}
 
 
+@pytest.mark.slow
 def test_a_sound_night_is_short_and_all_its_outputs_agree(capsys):
     run_baseline(DEFAULT_METRICS)
     lines = check(capsys, "repaired", "tracking=offline")
@@ -125,6 +126,7 @@ def test_a_sound_night_after_an_audit_is_short_and_repeats_no_note(capsys, monke
     assert any(re.fullmatch(r"shortcut: context-0.* 1.000 +0.000 +pass", line) for line in second)
 
 
+@pytest.mark.slow
 def test_the_nights_form_one_history_before_and_after_an_upload(capsys, server):  # noqa: F811
     run_baseline("methods=[gradcam]")
     settings = ("tracking=offline", "label_check=skip")
@@ -147,6 +149,7 @@ def test_the_nights_form_one_history_before_and_after_an_upload(capsys, server):
         assert not re.search(r"\.pth|\b(cat|dog)\b", json.dumps(history))  # Tracking is private.
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize(
     ("declaration", "word"), [("", "inconclusive"), ("score.more_is_better = True", "regression")]
 )

@@ -51,6 +51,7 @@ def test_a_promotion_waits_for_the_lock_and_refuses_missing_rows(monkeypatch, ca
     assert json.loads(Path("baselines/main.json").read_text())["images"] == 4
 
 
+@pytest.mark.slow
 def test_a_check_works_from_another_directory_and_after_a_move(tmp_path, monkeypatch):
     paper.run(*TABLE, f"out={tmp_path}/scratch", "report=false")
     names = f"baselines={tmp_path}/names"

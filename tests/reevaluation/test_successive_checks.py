@@ -51,6 +51,7 @@ def promote() -> None:
     run_job_inline("reevaluate", "promote=true", "baseline=main", "out=nightly", PLUGINS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", [pytest.param("audit", marks=pytest.mark.slow), "run"])
 def test_broken_checkpoint_spares_later_verdicts_and_promotion_keeps_failure_groups(job):
     pets.save_pets(Path("pets"), [CAT] * 24 + [DOG] * 40 + [DOG | {"grass": True}] * 12)
@@ -72,6 +73,7 @@ def test_broken_checkpoint_spares_later_verdicts_and_promotion_keeps_failure_gro
     assert (returned["subject"], returned["word"]) == (group["subject"], "regression")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("job", "setting"), [("audit", "findings.enabled=false"), ("run", "methods=[random_0]")]
 )
@@ -140,6 +142,7 @@ def save_transformers_folder(folder: str, names: list[str]) -> None:
         transformers.ViTImageProcessor(size=32, image_mean=[0.25] * 3).save_pretrained(folder)
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize(
     ("save", "mean"), [(save_timm_folder, 0.75), (save_transformers_folder, 0.25)]
 )
@@ -166,6 +169,7 @@ def test_a_saved_folder_gets_its_own_or_the_baselines_mean_and_needs_its_classes
             reevaluate("v3")
 
 
+@pytest.mark.slow
 def test_a_checkpoint_without_names_gets_the_classes_of_a_baseline_of_curves(without_report):
     pets.save_pets(Path("pets"), [CAT, DOG] * 10)
     Path("pets/cat").rename("pets/tabby")  # The folders no longer have the order of the outputs.
@@ -179,6 +183,7 @@ def test_a_checkpoint_without_names_gets_the_classes_of_a_baseline_of_curves(wit
     assert reevaluate("broken.pth")[0] == "regression"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", [None, ["Cat, Tabby", "Dog"]])
 def test_a_check_scores_the_same_boxes_whatever_its_checkpoint_calls_the_classes(
     without_report, names
@@ -212,6 +217,7 @@ def scale_logits(factor: float) -> None:
     torch.save(weights | {x: factor * weights[x] for x in ("5.weight", "5.bias")}, "new.pth")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("points", ["null", "1"])
 def test_only_a_collapse_of_the_confidence_is_a_regression(without_report, points):
     paper.create_project(10)

@@ -61,7 +61,7 @@ def read_tested_input():
     return RunDir("night", CURVES).read_stored_settings(fingerprints)[0].preprocessing
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_heatmaps_of_the_baseline_or_of_an_earlier_check_do_not_pass():
     write_heatmaps(1)
     compute(*HEATMAPS)
@@ -89,7 +89,7 @@ def test_a_checkpoint_is_tested_with_the_values_that_it_records():
     assert (tested["crop_pct"], tested["std"]) == (1.0, [0.5] * 3)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_check_asks_if_a_checkpoint_contradicts_the_baselines_settings():
     save_checkpoint(1, std=[0.3] * 3)
     compute("methods=[random_0]")
@@ -111,7 +111,7 @@ def test_a_threshold_that_cannot_be_applied_is_refused():
         check(2, "threshold=0.9")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_check_leaves_out_the_training_images_that_the_audit_has_left_out():
     paths = list(map(str, sorted(Path("pets").rglob("*.png"))))
     lines = [

@@ -31,6 +31,7 @@ def writes_report(tmp_path, monkeypatch):
     return run
 
 
+@pytest.mark.slow
 def test_a_report_is_kept_until_its_files_images_or_settings_change(
     writes_report, tmp_path, capsys
 ):

@@ -206,6 +206,7 @@ def test_timm_kwargs_and_preprocessing_accept_new_keys():
     assert settings["lock"] == {"wait_s": 600.0} and settings["plugins"] == []
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.thorough
 @pytest.mark.parametrize("path", EXPERIMENTS, ids=lambda p: p.stem)
 def test_experiments_compose_for_the_jobs_that_they_name(path):

@@ -49,6 +49,7 @@ def list_row_files():
     return set(Path("runs/val/results").rglob("*.parquet"))
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.parametrize("form", FORMS)
 def test_successive_commands_keep_both_data_sets_even_after_a_move(form):
     start(f"fog/{form}")

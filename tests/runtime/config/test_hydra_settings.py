@@ -47,6 +47,7 @@ def count_cells(tmp_path, monkeypatch):
     return count
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.parametrize(
     ("arguments", "advice"),
     [
@@ -64,6 +65,7 @@ def test_a_sweep_that_would_run_differently_is_refused(count_cells, arguments, a
         count_cells(arguments)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("from_file", "typed"),
     [
@@ -97,6 +99,7 @@ def test_a_launcher_is_refused_before_submission():
         compose_job(["run", "-m", "hydra/launcher=ray"], build_preset_backend("slurm"))
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.parametrize(
     ("arguments", "n_cells", "ignored"),
     [

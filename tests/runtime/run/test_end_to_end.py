@@ -449,7 +449,7 @@ def test_a_killed_driver_loses_nothing_that_was_committed(tmp_path, demo_shards,
     assert all(r["evaluations"] == 136 for r in rows.values())
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_sigterm_keeps_finished_rows_and_leaves_no_process(tmp_path, demo_shards):
     out = tmp_path / "run"
     overrides = ("players.grid=4", "methods=[moxi_insertion]", "cluster.grace_s=1")
@@ -478,7 +478,7 @@ def test_sigterm_keeps_finished_rows_and_leaves_no_process(tmp_path, demo_shards
         time.sleep(0.1)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_concurrent_identical_commands_store_each_row_once(tmp_path, demo_shards, shared_ray):
     out = tmp_path / "run"
     overrides = ("dataset.limit=3", "players=patch2", "methods=[random_0,moxi_minus]")

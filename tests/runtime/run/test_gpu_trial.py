@@ -79,11 +79,13 @@ def test_a_default_run_compiles_two_graphs(run_like_a_long_run, use_backend):
     assert len(calls) > calls_in_trial[0] > 0
 
 
+@pytest.mark.slow
 def test_a_wrong_compiled_step_is_not_used(run_like_a_long_run, use_backend):
     use_backend(lambda graph, _: lambda *values: [1.01 * x for x in graph(*values)])
     assert f"{FALLBACK}It changes the outputs" in run_like_a_long_run()
 
 
+@pytest.mark.slow
 def test_a_missing_compiler_is_named_in_one_line(run_like_a_long_run, monkeypatch):
     options = {"cpp.cxx": (None, "no-such-compiler"), "fx_graph_cache": False}
     monkeypatch.setattr(step, "COMPILER_OPTIONS", step.COMPILER_OPTIONS | options)
@@ -100,6 +102,7 @@ def count_two_workers(workload, nodes):
     return 2
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("forked_processes")
 def test_the_first_workers_times_decide_on_the_workers(cpu_rows, demo_shards, tmp_path):
     patches = DRIVER_PATCHES | {

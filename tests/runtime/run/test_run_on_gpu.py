@@ -79,7 +79,7 @@ def test_the_default_run_on_a_simulated_gpu_agrees_with_the_cpu(demo_shards, tmp
     assert not list(tmp_path.glob("limit *"))
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("forked_processes")
 @pytest.mark.parametrize("mode", ["default", "exclusive"])
 def test_workers_divide_the_free_memory_of_a_gpu_that_admits_them(mode, demo_shards, tmp_path):

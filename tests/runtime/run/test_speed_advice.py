@@ -122,7 +122,7 @@ def test_neither_a_small_gain_nor_a_drift_is_advised():
     assert "mixed would be refused. The model drifts" in speed_advice.describe_trial(drifting)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("forked_processes")
 def test_a_worker_of_ray_makes_one_trial_for_a_sweep(demo_shards, tmp_path):
     (tmp_path / "tensor").touch()

@@ -437,7 +437,7 @@ def test_rayjob_status_gives_the_phase_and_exit_code():
     assert parse_status(jobDeploymentStatus="Failed", reason="DeadlineExceeded").exit_status == 1
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_background_job_runs_once_and_reports_its_exit_status(tmp_path):
     """A repeated command finds a successful job, but submits a failed job again."""
     overrides = ["submit=local", f"submit.folder={tmp_path}/submitted", "poll_s=0.2"]

@@ -83,7 +83,7 @@ def test_rows_hold_masks_with_consistent_measurements(finished_run):
     assert len(blurred) == len({row["key"] for row in rows}) == 2
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_masks_do_not_depend_on_actors_or_batch_size(finished_run, arguments, tmp_path):
     def read_masks(out: Path) -> dict[tuple, list[float]]:
         return {(row["key"], row["method"]): row["mask"] for row in read_rows(out)}
@@ -95,7 +95,7 @@ def test_masks_do_not_depend_on_actors_or_batch_size(finished_run, arguments, tm
     assert all(group.summary["n"] == 2 for group in aggregate_run(tmp_path / "two").groups)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_resume_computes_only_new_rows_and_the_report_shows_masks(finished_run, arguments):
     output = run_undesirable(finished_run, arguments).stdout
     assert "6 of 6 rows are there; nothing to compute" in output
@@ -164,6 +164,7 @@ def aggregate_run(out: Path):
     return aggregate_masks(RunDir(str(out), MASKS), OPTIONS)
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     ("overrides", "fragments"),

@@ -192,7 +192,7 @@ def test_batch_rejects_variants_with_different_steps(model):
         optimise(model, [build_variant(), build_variant(steps=3)], draw_images(2), [0, 1])
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_splitting_a_batch_after_out_of_memory_keeps_the_masks(model):
     requests = [
         MaskRequest(x, i, build_variant(anchor=a), i)

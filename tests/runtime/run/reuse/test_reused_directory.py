@@ -205,7 +205,7 @@ CHOICES = {
 }
 
 
-@pytest.mark.sampled(every=3)
+@pytest.mark.slow
 @pytest.mark.parametrize(("form", "seed"), [("folders", 0), ("list", 1), ("tars", 2)])
 def test_reused_directory_gives_same_results_as_new_directory(form, seed, capsys):
     """Every prefix of a random history is checked by its rows, and the whole by its report."""
@@ -331,6 +331,7 @@ def test_class_names_that_are_given_later_renumber_the_labels(form):
     assert {row["target"] for row in read_rows("kept", "all")} == {3, 2}
 
 
+@pytest.mark.slow
 def test_older_rows_stay_and_are_aggregated_on_request(capsys):
     data = Collection("tars")
     compute(data, "model.label=first")
@@ -468,6 +469,7 @@ def test_broken_gradcam_is_skipped_unless_explicitly_requested(monkeypatch, capl
         compute(data, "methods=[gradcam,random_0]", report=True)
 
 
+@pytest.mark.slow
 def test_a_recommendation_covers_current_images_and_working_methods(monkeypatch, capsys):
     data = Collection("list")
     methods = "methods=[moxi_fast,gradcam,random_0]"

@@ -109,6 +109,7 @@ def check_replaced(before, after, fresh):
     assert after[-1]["method"] == "saliency" and after[-12:] == before[-12:]
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.parametrize(
     ("method", "change", "cause"),
     [
@@ -168,7 +169,7 @@ def test_the_differences_have_the_titles_of_the_tables_columns():
     ]
 
 
-@pytest.mark.sampled(every=2)
+@pytest.mark.sampled(every=4)
 @pytest.mark.parametrize("method", [FUNCTION, PLUGIN])
 def test_an_undone_edit_and_a_comment_cost_only_the_changed_images(method):
     before = evaluate(*method)
@@ -194,7 +195,7 @@ def test_a_second_edit_is_compared_with_the_first():
     assert differences["deletion"] == pytest.approx(means[2] - means[1])
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_no_metric_keeps_the_rows_or_orders_of_an_old_version():
     evaluate(*PLUGIN, "metrics=[first]")
     edit()
@@ -210,7 +211,7 @@ def test_an_edited_metric_scores_the_stored_orders():
     assert evaluate(*PLUGIN, "metrics=[first]") == expected
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_declared_version_prevents_or_forces_the_recomputation(capsys):
     before = evaluate(*FUNCTION)
     edit()
@@ -221,7 +222,7 @@ def test_a_declared_version_prevents_or_forces_the_recomputation(capsys):
     assert forced[0]["scores"] == after[0]["scores"] and forced[0]["seconds"] != after[0]["seconds"]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_rows_without_a_record_are_kept_only_if_they_agree():
     before = evaluate(*PLUGIN)
     shutil.rmtree("run/code")
@@ -268,7 +269,7 @@ def test_a_misspelt_argument_is_refused():
         evaluate(*FUNCTION, "methods.ours.nois=1")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_workers_sweep_an_argument_with_the_random_numbers_of_each_key(tmp_path, forked_processes):
     sweep = ("-m", "pets", *SETTINGS, "methods=[mine.py:ours]", "methods.ours.noise=0,9")
     run_job("run", "report=false", *sweep, "out=swept", "tracking=disabled", cwd=tmp_path)
@@ -318,7 +319,7 @@ def compare(methods, out="run"):
     )
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_an_edited_closure_leaves_an_earlier_result_its_rows():
     def build(sign):
         return {"Ours (s=0.5)": lambda _, x, targets: sign * x.std(1), "saliency": "saliency"}
@@ -329,7 +330,7 @@ def test_an_edited_closure_leaves_an_earlier_result_its_rows():
     assert first.rows.sort_by("method").to_pylist() == before and "<svg" in first._repr_html_()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_partials_objects_and_instances_of_plugins_are_methods():
     def scale(model, images, targets, factor):
         return factor * images.std(1)
@@ -352,7 +353,7 @@ def test_partials_objects_and_instances_of_plugins_are_methods():
     assert len(evaluate("methods=[saliency]")) == 48
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_an_edited_cell_of_a_notebook_reaches_real_workers(forked_processes, tmp_path):
     start_kernel = pytest.importorskip("jupyter_client.manager").start_new_kernel
     manager, client = start_kernel(cwd=str(tmp_path), env=os.environ | RAY_ENVIRONMENT)

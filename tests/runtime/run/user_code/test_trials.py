@@ -172,6 +172,7 @@ def gradient(model, images, targets):
     return torch.autograd.grad(output, images)[0]
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.parametrize(
     ("changed", "n_recomputed"),
     [
@@ -191,6 +192,7 @@ def test_changed_file_replaces_only_its_rows_until_it_is_restored(changed, n_rec
     assert run(*OWN_NETWORK, *LEARNED) == before
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.thorough
 @pytest.mark.parametrize("changed", ["method", "network"])
 def test_rows_without_a_trial_are_compared_with_the_code(changed):
@@ -203,7 +205,7 @@ def test_rows_without_a_trial_are_compared_with_the_code(changed):
     assert run(*OWN_NETWORK, LEARNED[0])[0] == pytest.approx(fresh, abs=1e-6)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_unchanged_functions_keep_their_rows_under_other_numbers_of_threads():
     names = "gradient smooth numpy_noise python_noise optimised sampled projected empty"
     methods = f"methods=[{','.join(f'trial_code.py:{x}' for x in names.split())}]"
@@ -224,7 +226,7 @@ def test_rows_of_a_function_that_cannot_be_checked_are_computed_again():
     assert read_scores("run", "retrained").max() < 0
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_trial_depends_on_the_code_but_not_on_the_slice_or_the_limit():
     def make_trial(out, *selection):
         run("methods=[trial_code.py:learned]", *selection, out=out)
@@ -253,7 +255,7 @@ def test_declared_version_keeps_the_rows():
     assert run(*LEARNED, "methods.learned.code_version=1") == before
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_repeat_calls_a_function_once_and_a_declared_version_never(capsys):
     for version, n_calls in [("null", 1), ("1", 0)]:
         for _ in range(2):
@@ -262,7 +264,7 @@ def test_repeat_calls_a_function_once_and_a_declared_version_never(capsys):
         assert capsys.readouterr().out.count("called") == n_calls
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_repeat_calls_a_function_once_although_it_also_groups_the_players(capsys):
     settings = [word for word in paper.SETTINGS if not word.startswith("players")]
     settings += ["model.weights=first.pth", "methods=[trial_code.py:hooking]", "out=run"]
@@ -404,7 +406,7 @@ def test_other_result_under_another_pytorch_replaces_the_rows():
     assert run(*LEARNED)[0] == pytest.approx(run(*LEARNED, out="fresh")[0]) != before[0]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_regression_check_stops_if_the_method_has_changed():
     run(*LEARNED)
     paper.promote()
@@ -443,7 +445,7 @@ def test_function_sees_only_real_targets_and_an_order_is_refused():
         plain.compare(network, INPUTS, "run", methods=[search])
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_own_network_has_its_true_cost_and_no_sanity():
     network = plain.build_cnn()
 
@@ -488,7 +490,7 @@ def test_learned_explainer_is_refused_for_a_second_model_and_in_a_regression_che
         paper.check("second.pth")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("asks_itself", [False, True])
 def test_network_that_hooks_a_tensor_is_scored(asks_itself):
     class Recording(nn.Sequential):
@@ -604,7 +606,7 @@ def test_detaching_patch_stays_with_a_module_but_reaches_only_the_function(monke
         assert read_scores("run", method)[::2] == pytest.approx(expected, abs=1e-6, rel=1e-3)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("forked_processes")
 def test_patch_of_the_caller_is_refused_until_the_function_applies_it(monkeypatch):
     def patching(model, images, targets):

@@ -94,6 +94,7 @@ def take_calls() -> dict[str, list[int]]:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("gpu", "workers"),
     [
@@ -188,6 +189,7 @@ def test_a_caller_without_the_workers_gpu_stops_only_for_a_patch(tmp_path, monke
             compare(endless_on_the_cpu, workers=1)
 
 
+@pytest.mark.slow
 def test_a_cpu_keeps_no_rows_of_a_gpu_whose_trial_it_cannot_repeat(without_report, monkeypatch):
     with give_this_process_a_gpu():
         compare("gpu_code.py:rise")
@@ -209,6 +211,7 @@ def test_a_gpu_replaces_the_rows_that_it_does_not_reproduce(without_report):
     assert max(rows["value"].to_pylist()) <= 1 and min(new_rows["value"].to_pylist()) >= 10
 
 
+@pytest.mark.slow
 def test_a_call_leaves_no_network_on_the_gpu(without_report, request):
     def count_weights():
         return sum(type(x) is nn.Parameter and locate(x).type == "cuda" for x in gc.get_objects())
