@@ -9,7 +9,7 @@ import pytest
 from pixel_quorum.jobs.__main__ import main
 from tests.support.processes import ROOT
 
-MAIN_COMMANDS = "quickstart run show recommend audit repair reevaluate".split()
+MAIN_COMMANDS = "quickstart run show recommend undesirable audit repair reevaluate".split()
 JOBS = sorted(path.stem for path in (ROOT / "jobs").glob("[!_]*.py"))
 
 
