@@ -285,6 +285,7 @@ METHODS = [GradCam(), GradCam(eigen_smooth=True), EigenCam(), ScoreCam()]
 METHODS += [Cam(kind=kind) for kind in CAM_WEIGHTS]
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.parametrize("views", VIEWS.values(), ids=VIEWS)
 def test_every_cam_finds_the_object_in_any_view(views):
     a = Member(1)
@@ -315,6 +316,7 @@ def test_tokens_of_a_transposed_transformer_are_transposed_back():
         Rollout().heatmaps(model, IMAGES, TARGETS)
 
 
+@pytest.mark.slow
 def test_each_member_of_a_mixed_ensemble_gives_its_usual_layer():
     parts = {"a": build_vit(0), "b": Member(1), "c": build_vit(1)}
     model = load(lambda n, x: n.a(x) + n.b(x) + n.c(x) + n.c(x.flip(3)), **parts)

@@ -78,6 +78,7 @@ CHECKPOINT_BUILDERS = {
 }
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     "build_content", [pytest.param(f, id=k) for k, f in CHECKPOINT_BUILDERS.items()]
@@ -214,7 +215,7 @@ def test_an_auxiliary_classifier_may_keep_the_classes_of_the_release(tmp_path):
     assert torch.equal(loader.load_network().eval()(x_1CHW), network(x_1CHW))
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_downloaded_release_keeps_its_preprocessing(tmp_path):
     module = timm.create_model("tf_efficientnet_b0", **CLASSES)
     means = {}

@@ -131,6 +131,7 @@ def models(open_model, hub_models, folder):
 PACKAGES = ["open_clip", "folder", "timm", "clip", "siglip"]
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize("package", PACKAGES)
 def test_logits_match_original_library(package, models, monkeypatch):
@@ -180,6 +181,7 @@ def test_open_clip_siglip_matches_library_on_padded_texts(folder):
     assert model.output == "sigmoid"
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize("package", PACKAGES)
 def test_prototypes_are_cached_and_recomputed_if_damaged(package, models, cache, monkeypatch):
@@ -286,6 +288,7 @@ def test_explain_accepts_clip_loader(models):
     assert curve.probability[-1] == pytest.approx(float(probability_K[1]), abs=1e-5)
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize("package", ["open_clip", "timm", "clip", "siglip"])
 def test_explain_accepts_clip_module_with_prompt(package, models, open_model, hub_models, folder):

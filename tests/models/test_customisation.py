@@ -49,6 +49,7 @@ def customise(layer, way, change):
         layer.forward = lambda *args, **kwargs: change(forward(*args, **kwargs))
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.parametrize("way", ["hook", "pre-hook", "patch"])
 @pytest.mark.parametrize(
     ("family", "path"),
@@ -77,6 +78,7 @@ def test_dropped_tokens_pass_through_every_change(family, path, way):
     assert not supports_frozen_tokens(model) or path.endswith(("head", "qkv", "mlp"))
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.parametrize("family", [name for name in FAMILIES if "normalises" not in name])
 def test_a_hook_on_the_transformer_runs_once(family):
     def double_image(_, args, kwargs):
@@ -142,6 +144,7 @@ def test_a_clamp_that_no_trial_image_reaches_survives_merging(path, way, monkeyp
     torch.testing.assert_close(model.logits(x_1CHW), cnn(x_1CHW))
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize("precision", ["bf16", pytest.param("int8", marks=pytest.mark.thorough)])
 @torch.no_grad()
 def test_a_fast_copy_has_the_hooks(precision):

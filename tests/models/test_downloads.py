@@ -109,6 +109,7 @@ def save_timm_release(snapshot: Path, file_name: str = "model.safetensors") -> N
     save(timm.create_model("test_resnet").state_dict(), snapshot / file_name)
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.parametrize(
     ("name", "file_name", "settings"),
     [

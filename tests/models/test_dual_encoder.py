@@ -119,7 +119,7 @@ def test_gradcam_and_masking_work_on_dual_encoder(name, build_settings):
     assert_close(result, model.logits(x_BCHW[:1]).detach(), atol=1e-4, rtol=1e-4)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_weights_hash_depends_on_prototypes_and_not_file_format(build_settings, tmp_path):
     options = build_settings()
     reference = DualEncoder(**options).load()
@@ -217,7 +217,7 @@ def test_invalid_prototypes_raise_one_line_errors(build_settings, tmp_path):
         DualEncoder(**options | {"name": "resnet81"}).load()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_open_clip_prefix_selects_open_clip_encoder(build_settings):
     options = build_settings("open_clip:RN50", {}, 1024)
     try:
@@ -260,8 +260,7 @@ def crops(photographs, tmp_path_factory) -> dict[str, str]:
     return shards
 
 
-@pytest.mark.sampled(every=3)
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("centre", [True, False])
 @pytest.mark.parametrize(("weights", "min_accuracy"), [("hub", 0.9), ("random", 0.7)])
 def test_prototypes_of_images_recognise_their_crops(

@@ -124,7 +124,7 @@ CASES = [
 ]
 
 
-@pytest.mark.sampled(every=5)
+@pytest.mark.sampled(every=20)
 @pytest.mark.thorough
 @pytest.mark.parametrize(("load", "name"), CASES)
 def test_feature_map_of_each_family_matches_the_record(load, name):

@@ -191,7 +191,7 @@ def test_a_thousand_outputs_do_not_make_a_checkpoint_an_imagenet_classifier(save
     assert match_classes(data, release.load()).model_indices == {0: (310,), 1: (309,)}
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("resnet18")
 def test_a_module_has_imagenet_names_as_long_as_it_has_the_released_head():
     module: Any = timm.create_model("resnet18", pretrained=True)

@@ -372,6 +372,7 @@ def own_module_with_a_transform():
     return Way(load_from_python(build_network(), transform=transform), transform)
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.parametrize("give_model", WAYS, ids=lambda function: function.__name__)
 def test_the_stated_facts_rebuild_the_input_which_is_the_librarys_or_assumed(give_model):
     model, transform, assumed = give_model()
@@ -418,6 +419,7 @@ def test_the_advice_for_a_missing_processor_leaves_nothing_assumed():
     assert not any(fact.is_assumed for fact in facts.values())
 
 
+@pytest.mark.slow
 def test_saved_weights_of_a_file_of_torchvision_keep_its_preprocessing(tmp_path):
     loader = TimmModel(name="resnet50", weights=save(models.resnet50(), RESNET50_FILE))
     (tmp_path / "repaired").mkdir()

@@ -346,7 +346,7 @@ def test_missing_weight_package_falls_back_to_hub(monkeypatch, tmp_path):
         TimmModel(name="tf_efficientnet_lite1", weights=source, match="order").load()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_torchvision_loader_loads_weights_and_reports_invalid_settings(tmp_path, monkeypatch):
     random_model = TorchvisionModel(name="resnet18", weights="random").load()
     assert (
@@ -379,7 +379,7 @@ def test_torchvision_loader_loads_weights_and_reports_invalid_settings(tmp_path,
         TorchvisionModel(name="resnet19")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_torchvision_release_keeps_its_name_and_preprocessing(monkeypatch):
     release = torchvision.models.ResNet18_Weights.IMAGENET1K_V1
     state = torchvision.models.resnet18().state_dict()

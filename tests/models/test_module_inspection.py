@@ -103,7 +103,7 @@ def describe_failure(seed: int) -> str:
     return "" if same else f"{description}: area {result.auc[0]:.4f}, by hand {expected:.4f}"
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_random_modules_match_reference_or_are_refused_with_cause():
     assert list(filter(None, map(describe_failure, range(100)))) == []
 

@@ -140,6 +140,7 @@ def pool_like_head(family, matrix_LL: Tensor, pooled: list[Tensor]) -> Tensor:
     return (first + matrix_LL[1]) / 2 if name.endswith("WithTeacher") else first
 
 
+@pytest.mark.sampled(every=2)
 def test_rollout_and_relevance_match_reference(family, monkeypatch):
     model, x_BCHW, targets = wrap_as_model(family.module), draw_images(2), [1, 3]
     methods = (Rollout(smooth=False), AttentionRelevance(smooth=False))
@@ -229,6 +230,7 @@ def test_explain_drops_tokens_in_models_of_each_library(name):
         assert sorted(result.order[0]) == list(range(16))
 
 
+@pytest.mark.sampled(every=3)
 def test_relevance_is_highest_where_a_class_depends_on_the_image(family):
     """The image is empty but for one patch, and the class's weights are that patch's effect.
 

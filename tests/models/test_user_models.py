@@ -56,7 +56,7 @@ def folder(tmp_path_factory) -> Path:
     return root
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_transformers_classifier_is_evaluated_and_exported(folder, shared_ray):
     model_directory = folder / "vit"
     build_classifier("ViT").save_pretrained(model_directory)

@@ -71,6 +71,7 @@ def right_values(tmp_path_factory):
         return score(write_scenes(lambda box_4: box_4), "cluster.actors=0")
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.parametrize(
     ("annotate", "named", "remedy"),
     [

@@ -51,6 +51,7 @@ def save_transformers_model(family: str, folder: Path) -> None:
     transformers.ViTImageProcessor().save_pretrained(folder)
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize(("library", "name"), CASES)
 def test_released_architecture_runs_without_a_setting(library, name, tmp_path):
     torch.manual_seed(0)

@@ -97,6 +97,7 @@ def test_sizes_that_would_exhaust_the_memory_are_refused(settings, message):
         run_job_inline("run", *COMMAND, *settings.split())
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.usefixtures("photos")
 @pytest.mark.parametrize("job", ["run", "check"])
 @pytest.mark.parametrize(

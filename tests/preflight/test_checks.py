@@ -55,7 +55,7 @@ def run_checks(model, shard, images=4, masking=None, **arguments):
     )
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_correctly_configured_model_gets_no_warning(resnet18, shard):
     report = run_checks(resnet18, shard, images=8)
     assert report.warnings == [] and "warning" not in report.format_text()
@@ -184,7 +184,7 @@ def test_sign_flip_p_value_matches_exact_values():
     )
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_masking_that_hides_nothing_gets_a_warning(resnet18, shard):
     (warning,) = run_checks(resnet18, shard, images=3, masking=Blur(sigma=1, kernel=5)).warnings
     assert warning.startswith(

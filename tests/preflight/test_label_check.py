@@ -97,6 +97,7 @@ def test_faults_of_trained_models_are_named_and_few_correct_setups_are_questione
         assert counts[setting, "named"] >= 0.95 * counts[setting, "all"] > 30
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     ("command", "kind", "colours", "cause"),
@@ -116,6 +117,7 @@ def test_the_printed_setting_fixes_the_command(command, kind, colours, cause):
     assert measure_stored_accuracy(kind) == 1
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize("job", ["check", "run", "undesirable"])
 def test_a_command_that_explains_predictions_leaves_out_labels_in_a_wrong_order(job, capsys):
@@ -165,7 +167,7 @@ def test_a_few_labels_must_support_their_order(count):
     assert not check(constant, replace(data, class_outputs="label")).stops
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_an_overruled_run_continues_and_is_corrected_later(capsys):
     save_photos(count=5)
     save_weights(COLOURS[[2, 0, 3, 1]])
@@ -195,7 +197,7 @@ def test_a_single_logit_for_the_other_class_is_fixed():
     assert measure_stored_accuracy() == 1
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("baseline", [EVALUATE, AUDIT_COMMAND])
 def test_reevaluate_refuses_another_order_and_fails_a_degraded_checkpoint(
     baseline, monkeypatch, capsys

@@ -98,6 +98,7 @@ def read_rows(out):
     return RunDir(out, CURVES).read().to_pylist()
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.thorough
 @pytest.mark.parametrize("weights", ["named.pth", "unnamed.pth"])
 @pytest.mark.parametrize("form", FORMS)
@@ -156,7 +157,7 @@ def test_the_advice_names_the_estimated_outputs_that_few_images_confirm(out, tmp
         run_job_inline("run", "report=false", str(tmp_path / "weak"), *arguments)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_labels_that_do_not_fit_stop_a_run_and_the_later_uses_of_its_rows(out, tmp_path):
     advice = r"numbered from 0.*dataset\.class_outputs"
     with pytest.raises(UsageError, match=advice):

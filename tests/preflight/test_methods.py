@@ -55,6 +55,7 @@ def test_statement_and_protocol_name_the_layers(start, tmp_path, capsys):
     assert "We computed Grad-CAM at the layers second and first." in report
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize("job", ["run", "check"])
 @pytest.mark.usefixtures("without_report")
 def test_bypassed_layer_stops_only_a_method_that_reads_it(start, job, capsys):

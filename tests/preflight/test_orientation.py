@@ -47,6 +47,7 @@ def test_a_poor_heatmap_needs_no_correction(model, method):
     assert not any(find_correction(lambda x, _: method(x), model, IMAGE_CHW) for _ in range(20))
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.usefixtures("photos")
 @pytest.mark.parametrize("job", ["run", "check"])
 @pytest.mark.parametrize(

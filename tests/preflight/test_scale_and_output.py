@@ -59,6 +59,7 @@ def test_a_mean_and_std_for_bytes_stop_a_run_without_labels(job):
         run_job_inline(job, "photos", *model, "cluster.actors=0", "methods=[random_0]", "out=run")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("photos")
 def test_several_labels_need_a_stated_output():
     lines = [f"{x},{i % 2 * 2} 3" for i, x in enumerate(sorted(Path("photos").rglob("*.png")))]

@@ -189,6 +189,7 @@ def run(out: Path, *words: str) -> list[dict]:
     return RunDir(str(out), CURVES).read().to_pylist()
 
 
+@pytest.mark.sampled(every=4)
 @pytest.mark.usefixtures("project")
 @pytest.mark.parametrize("name", SETUPS)
 def test_a_sound_setup_runs_without_a_warning(name, tmp_path, capsys):
@@ -214,6 +215,7 @@ def test_the_chosen_preprocessing_of_a_release_counts_as_given(tmp_path, capsys)
     assert not re.search("warning|ASSUMED", capsys.readouterr().out)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("project")
 def test_later_commands_accept_a_run_whose_labels_are_not_used(tmp_path, capsys):
     command, out = ("days", *TUNED, SOFTMAX, "dataset.limit=3"), tmp_path / "run"
@@ -226,6 +228,7 @@ def test_later_commands_accept_a_run_whose_labels_are_not_used(tmp_path, capsys)
     assert set(RunDir(f"{tmp_path}/night", CURVES).read()["label"].to_pylist()) == {None}
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("project")
 def test_each_cell_of_a_sweep_resolves_its_own_facts(tmp_path):
     rows = run(tmp_path, "-m", "named", *AS_RELEASE, "model.weights=tuned.pth,reversed.pth")
@@ -233,6 +236,7 @@ def test_each_cell_of_a_sweep_resolves_its_own_facts(tmp_path):
     assert {row["label"] for row in rows if row["label"] != row["prediction"]} == {None}
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.usefixtures("project")
 @pytest.mark.parametrize("data", ["loose", "named"])
 @pytest.mark.parametrize("model", [OWN, (RELEASED, "model.weights=tuned.pth")])
@@ -244,6 +248,7 @@ def test_own_weights_get_no_preprocessing_however_accurate_it_is(data, model, tm
     assert run(tmp_path, data, *model, *read_fix(str(stop.value)))
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.usefixtures("project")
 @pytest.mark.parametrize("steps", [[], [transforms.Normalize([0.5] * 3, [0.5] * 3)]])
 def test_a_transform_that_contradicts_released_weights_is_refused_without_labels(steps, tmp_path):
@@ -260,6 +265,7 @@ def test_a_transform_that_contradicts_released_weights_is_refused_without_labels
         )
 
 
+@pytest.mark.slow
 def test_tensors_with_the_normalisation_of_imagenet_are_refused_for_another_release():
     pixels = transforms.ToTensor()(Image.fromarray(photographs.coffee()).resize((224, 224)))
     image = transforms.Normalize([0.485, 0.456, 0.406], [0.229, 0.224, 0.225])(pixels)

@@ -92,6 +92,7 @@ def test_the_empty_last_class_of_isic_needs_no_output(n_outputs):
     assert rows and all(row["label"] == row["prediction"] for row in rows)
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize(("crop_pct", "resized"), [(0.865, 37), (0.8649, 37), (0.821, 39)])
 def test_a_crop_that_was_rounded_up_is_a_question(crop_pct, resized, capsys):
     save_tuned()
@@ -105,6 +106,7 @@ def test_a_crop_that_was_rounded_up_is_a_question(crop_pct, resized, capsys):
     assert f"resized to {resized}," in capsys.readouterr().out
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize("crop_pct", [0.8648, 0.875, 0.9, 0.87, 1])
 def test_a_crop_with_one_reading_is_no_question(crop_pct):
     save_tuned()
@@ -146,6 +148,7 @@ def test_a_warning_does_not_replace_the_statement():
     assert "model.preprocessing=release" in ask(*TUNED, "label_check=warn")
 
 
+@pytest.mark.slow
 def test_a_resumed_run_keeps_what_it_has_recorded(capsys):
     save_tuned()
     rows = run(*TUNED, "label_check=skip")
