@@ -110,6 +110,7 @@ def test_rows_that_no_softmax_has_changed_are_compared(baseline, settings):
     assert_nothing_has_changed(check(baseline, WEIGHTS, *settings))
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     ("baseline", "weights"), [("release_file", RELEASE_FILE), ("crop", WEIGHTS), ("audit", WEIGHTS)]
@@ -124,7 +125,7 @@ def test_a_checkpoint_gets_the_uncorrected_input_of_its_baseline(baseline, weigh
     assert read_crops(RunDir("night", CURVES)) | read_crops(open_retests("night")) == {0.875}
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_findings_and_rows_must_be_renewed_together():
     repeat("crop")
     promote("renewed", "crop")
@@ -140,7 +141,7 @@ def test_findings_and_rows_must_be_renewed_together():
     assert read_crops(open_retests("night")) == {1.0}
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_an_accepted_checkpoint_is_refused_once_its_inherited_findings_are_renewed():
     assert_nothing_has_changed(check("accepted", "model.weights=similar.pth"))
     repeat("audit")

@@ -92,6 +92,7 @@ def test_the_stored_rows_give_every_stored_number(computed_rows):
     )
 
 
+@pytest.mark.slow
 def test_the_run_continues_with_only_an_added_image_and_the_replaced_search(computed_rows):
     files = read_row_files()
     pets.draw_pet("dog", np.random.default_rng(0))[0].save("few/dog/new.png")

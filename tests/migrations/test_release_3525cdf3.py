@@ -150,6 +150,7 @@ def test_a_sample_keeps_its_images_when_another_file_goes_and_the_limit_grows(is
     assert len(list_keys()) == 8
 
 
+@pytest.mark.slow
 def test_the_rows_of_python_objects_open_and_the_same_script_computes_nothing():
     files, stored = read_row_files("objects"), pq.read_table("objects/summary.parquet")
     means = pixel_quorum.load_comparison("objects").aucs["auc_probability"]
@@ -158,6 +159,7 @@ def test_the_rows_of_python_objects_open_and_the_same_script_computes_nothing():
     assert files and read_row_files("objects") == files
 
 
+@pytest.mark.slow
 def test_a_baseline_of_python_objects_says_how_to_renew_it():
     check = (*REEVALUATE, "baseline=objects", "out=new", "model.weights=wrapper.pth")
     with pytest.raises(UsageError, match=r"saved by Python 3\.11.*promote"):

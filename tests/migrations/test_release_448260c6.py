@@ -118,6 +118,7 @@ def read_kept_rows(out):
     return {(x["key"], x["fingerprint"], x["objective"]): x for x in rows if not is_replaced(x)}
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize("out", [*COMMANDS, "judge"])
 def test_the_same_command_computes_only_the_wrong_rows(out):
     rows = read_kept_rows(out)
@@ -127,6 +128,7 @@ def test_the_same_command_computes_only_the_wrong_rows(out):
     assert run_job_inline("verify", f"out={out}") == 0
 
 
+@pytest.mark.slow
 def test_a_search_that_has_become_a_plugin_gives_its_stored_rows_and_those_of_the_own_masking():
     stored = read_kept_rows("evaluate")
     assert run_job_inline("run", *REMOVED_FORMS["evaluate"], "out=evaluate") == 0

@@ -128,6 +128,7 @@ def test_a_table_says_which_values_still_follow_the_released_maps(capsys):
     assert not note.search(print_table("run", *COMMANDS["table"], "out=table"))
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize("moved", ["pets", "vit.pth"])
 def test_the_table_has_the_new_maps_after_an_input_has_moved(moved):
     Path("elsewhere").mkdir()

@@ -54,7 +54,7 @@ def test_compacted_old_rows_stay_the_same(old_run):
     assert RunDir(str(old_run), CURVES).read().sort_by(order) == before
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_continued_run_replaces_the_old_rows_with_equal_values(
     old_run, demo_shards, resnet18, monkeypatch
 ):
