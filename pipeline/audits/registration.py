@@ -12,7 +12,7 @@ STUDIES = (
         stage="Sufficient subsets",
         own_setting="second_masking",
         only_method="evidence",  # This is `ROW_NAME` of `evidence.rows`.
-        settled_by="audits.evidence.ranking",
+        settings_module="audits.evidence.ranking",
         judges_model=True,
     ),
     StudyEntry(name="findings", package="audits.findings", judges_model=True),
@@ -20,7 +20,7 @@ STUDIES = (
         name="fill_trial",
         package="audits.fill_trial",
         is_intermediate=True,
-        settled_by="audits.evidence.ranking",
+        settings_module="audits.evidence.ranking",
     ),
     StudyEntry(name="repair", package="audits.repair", is_intermediate=True),
     StudyEntry(name="similarity", package="audits.similarity", is_intermediate=True),

@@ -19,7 +19,7 @@ from ..core.components.options import Settings
 from ..core.storage import RunDir, Storage
 from ..core.storage.rewrite import discard_rows
 from ..core.storage.scope import load_last_scope, was_joined_last
-from ..core.storage.task_directories import TASKS_FOLDER, locate_task
+from ..core.storage.task_directories import TASKS_FOLDER, locate_task_directory
 from ..data import build_dataset
 from ..errors import RunError, UsageError
 from ..runtime.run.reuse.lock import Lock
@@ -47,7 +47,7 @@ class TaskArray:
         """Return the settings of a task. Only the last job can judge the share of failed rows."""
         return {
             **settings,
-            "out": self._locate_task(task, settings["out"]),
+            "out": locate_task_directory(settings["out"], self.name, task, self.n_tasks),
             "dataset": {**settings["dataset"], "slice": f"{task}/{self.n_tasks}"},
             "tracking": {**settings["tracking"], "mode": "disabled"},
             "max_failed": 1.0,
@@ -67,7 +67,7 @@ class TaskArray:
             except UsageError:  # The run of this cell reports it.
                 has_error = True
         for out, samples in samples_by_out.items():
-            directory = self._locate_task(task, out)
+            directory = locate_task_directory(out, self.name, task, self.n_tasks)
             if _has_rows(out) and not _has_rows(directory):
                 wanted = {shard: pa.array(keys) for shard, keys in samples.items()}
                 with suppress(RunError):  # The task computes whatever could not be copied.
@@ -79,7 +79,10 @@ class TaskArray:
         """Copy the tasks' rows to `out`, and remove their directories if the block succeeds."""
         outs = list(dict.fromkeys(str(cell["out"]) for cell in cells))
         for out in outs:
-            directories = [self._locate_task(task, out) for task in range(self.n_tasks)]
+            directories = [
+                locate_task_directory(out, self.name, task, self.n_tasks)
+                for task in range(self.n_tasks)
+            ]
             for directory in filter(_has_rows, directories):
                 _discard_unrequested_rows(directory, self.wait_s)
             if sources := list(filter(_has_rows, directories)):
@@ -104,9 +107,6 @@ class TaskArray:
         return join_runs(
             out, sources, self.plugins, overwrite=True, samples=samples, wait_s=self.wait_s
         )
-
-    def _locate_task(self, task: int, out: str) -> str:
-        return locate_task(out, self.name, task, self.n_tasks)
 
 
 def _discard_unrequested_rows(directory: str, wait_s: float) -> None:

@@ -117,12 +117,12 @@ def build(settings: Settings, device: str = "cpu", model: Model | None = None) -
 
 
 def build_checks(work: CurvesWork) -> CurvesChecks:
-    """Return the tests of a work."""
+    """Return the checks that must pass before the main job computes any row."""
     return TransferChecks(work) if isinstance(work, TransferWork) else CurvesChecks(work)
 
 
 def build_costs(work: CurvesWork) -> CurvesCosts:
-    """Return the estimates of a work's costs."""
+    """Return the object that estimates the forward passes and the memory of the main job."""
     return TransferCosts(work) if isinstance(work, TransferWork) else CurvesCosts(work)
 
 

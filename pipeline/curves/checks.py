@@ -1,4 +1,4 @@
-"""The tests of the main job's work: its dry run, its input files, and the user's code."""
+"""Check the main job before it starts: its settings, its input files and the user's code."""
 
 from collections.abc import Iterator
 
@@ -16,7 +16,7 @@ from .work import CurvesWork
 
 
 class CurvesChecks(WorkChecks[CurvesWork]):
-    """Tests a work that computes its own orders."""
+    """The checks before a run that computes orders with its methods."""
 
     def check_settings(self) -> None:
         """Try the maskings, the methods and the metrics on a synthetic image.
@@ -74,7 +74,7 @@ class CurvesChecks(WorkChecks[CurvesWork]):
 
 
 class TransferChecks(CurvesChecks):
-    """Tests a work that scores the stored orders of another model."""
+    """The checks before a run that scores the stored orders of another model."""
 
     def check_settings(self) -> None:
         """Try the metric on a synthetic image, and raise `UsageError` if it cannot work.

@@ -20,7 +20,7 @@ from .work import CurvesWork
 
 
 class CurvesCosts(WorkCosts[CurvesWork]):
-    """Estimates the costs of a work that computes its own orders."""
+    """The expected forward passes and memory of a run that computes orders with its methods."""
 
     def forecast_image(self, requested: RequestedRows, known: RequestedRows) -> CurvesForecast:
         """Return the forecast for an image's rows and stored orders."""
@@ -30,7 +30,7 @@ class CurvesCosts(WorkCosts[CurvesWork]):
         """Return the expected number of forward passes for the requested rows of one image."""
         return count_forwards(self.work.results, self.work.n_players, requested, known).total()
 
-    def list_results_with_heatmap(self, image_key: str) -> list[str]:
+    def list_results_with_stored_heatmap(self, image_key: str) -> list[str]:
         """Return the keys of the results whose method has kept a heatmap of an image."""
         stores = self.work.heatmap_stores.items()
         names = [name for name, store in stores if store.has_image(image_key)]
@@ -59,7 +59,7 @@ class CurvesCosts(WorkCosts[CurvesWork]):
 
 
 class TransferCosts(CurvesCosts):
-    """Estimates the costs of a work that scores the stored orders of another model."""
+    """The expected forward passes of a run that scores the stored orders of another model."""
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[object]) -> int:
         """Return the expected number of forward passes for those rows that have a stored order."""

@@ -25,7 +25,7 @@ _command_places = [CommandPlaces()]
 
 
 @contextmanager
-def use_command_places(directories: Iterable[str], moved_images: Any = None) -> Iterator[None]:
+def use_command_locations(directories: Iterable[str], moved_images: Any = None) -> Iterator[None]:
     """Within this context, datasets follow a command's run directories and its setting `shards`."""
     places = CommandPlaces(list(dict.fromkeys(directories)), make_absolute(moved_images))
     _command_places.append(places)

@@ -16,7 +16,7 @@ def upgrade_step_settings(stored: Mapping[str, Any]) -> dict[str, Any]:
     return dict(stored)
 
 
-def recover_failure_groups(verdict: Mapping[str, Any]) -> list[dict[str, Any]] | None:
+def upgrade_failure_groups(verdict: Mapping[str, Any]) -> list[dict[str, Any]] | None:
     """Return the error slices of a verdict that names no weights, or None for a later verdict.
 
     Such a verdict has each slice's description only as the beginning of its statement.

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any, Self
 
 from ..studies.base.catalogue import find_study, get_study_name
-from ..studies.base.work import MatchOptions
+from ..studies.base.work import ClassMatchOptions
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -25,7 +25,7 @@ class CheckOptions:
 
     mode: str = "stop"
     out: str = ""
-    matching: MatchOptions = field(default_factory=MatchOptions)
+    matching: ClassMatchOptions = field(default_factory=ClassMatchOptions)
     threshold: float | None = None
     output: str = "softmax"
     has_given_preprocessing: bool = False
@@ -37,7 +37,7 @@ class CheckOptions:
         return cls(
             mode=settings["label_check"],
             out=settings.get("out", ""),
-            matching=MatchOptions.from_settings(settings),
+            matching=ClassMatchOptions.from_settings(settings),
             threshold=settings.get("threshold"),
             output=settings["model"].get("output") or "softmax",
             has_given_preprocessing=bool(settings["model"].get("preprocessing")),

@@ -52,7 +52,7 @@ class Findings:
 
     @classmethod
     def load(cls, run: str, weights: str | None, plugins: Sequence[str]) -> Self | None:
-        """Do what `optional_findings.load_findings` describes."""
+        """Read what a directory's audits, searches and checks have found about a checkpoint."""
         reference = Reference.load(run, weights, plugins)
         return cls(reference) if reference else None
 
@@ -104,7 +104,7 @@ class Findings:
                 groups.problems = list(dict.fromkeys(titles))
 
     def read_baseline_predictions(self) -> Predictions:
-        """Read the predictions of a baseline that has no curves."""
+        """Read the predictions that the baseline's audit has stored, if it has no curves."""
         reference = self.reference
         rows = reference.read_predictions()
         if fingerprint := reference.checkpoint.predictions:
@@ -114,7 +114,7 @@ class Findings:
         return Predictions(rows, reference.sources[-1].run.index_stored_settings()[fingerprint])
 
     def read_retest_predictions(self, out: str) -> pa.Table:
-        """Read the predictions of the checkpoint, which was retested with them in `out`."""
+        """Read the new checkpoint's predictions, which `repeat_tests` has stored in `out`."""
         assert self.retest is not None
         return read_predictions(out, self.retest)
 

@@ -9,7 +9,7 @@ import pytest
 from pixel_quorum.core.storage.requests import SAMPLES_FILE
 from pixel_quorum.core.storage.selections import Selection
 from pixel_quorum.core.system.command_caches import clear_command_caches
-from pixel_quorum.data.moving import use_command_places
+from pixel_quorum.data.moving import use_command_locations
 from pixel_quorum.data.shards import Shards
 from tests.support.files import write_tar
 
@@ -33,7 +33,7 @@ def select(tmp_path):
         (tmp_path / SAMPLES_FILE).write_text(json.dumps({"requests": requests}))
         tar = write_tar(tmp_path / "0.tar", {f"{x}.jpg": b"." for x in KEYS if x not in removed})
         clear_command_caches()
-        with use_command_places([str(tmp_path)]):
+        with use_command_locations([str(tmp_path)]):
             return [ref.key for ref in Shards(name="x", shards=str(tar), **options).index()]
 
     return select_keys

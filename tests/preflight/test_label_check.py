@@ -22,7 +22,7 @@ from pixel_quorum.models import Model
 from pixel_quorum.models.preprocessing import build_resize_config
 from pixel_quorum.preflight import classified_sample, label_check, sampling
 from pixel_quorum.preflight.options import CheckOptions
-from pixel_quorum.studies.base.work import MatchOptions, match_classes
+from pixel_quorum.studies.base.work import ClassMatchOptions, match_classes
 from tests.preflight.trained_models import check_as_release, count_outcomes, read_fix
 from tests.support import pets
 from tests.support.commands import run_job_inline
@@ -295,7 +295,7 @@ def test_two_exchanged_classes_among_twenty_are_found():
 def test_a_few_labels_overrule_wrong_names_if_they_are_explained():
     model, data = build_model(COLOURS[[1, 0]], class_names=NAMES[:2]), save_photos(NAMES[:2], 4)
     result = label_check.check_labels(
-        CheckOptions(matching=MatchOptions(target="label")), model, data, needs_labels=True
+        CheckOptions(matching=ClassMatchOptions(target="label")), model, data, needs_labels=True
     )
     assert read_outputs(result) == [1, 0]
 

@@ -1,4 +1,4 @@
-"""Test that a model, its players and its fills allow a search for evidence."""
+"""Check that a model, its players and its fills allow a search for evidence."""
 
 from ...errors import UsageError
 from ...inference.masking.donors import begin_masking
@@ -8,7 +8,7 @@ from .work import AuditWork
 
 
 class EvidenceChecks(WorkChecks[AuditWork]):
-    """Tests the work of the search for evidence."""
+    """The checks that must pass before a search for evidence computes any row."""
 
     def check_settings(self) -> None:
         """Raise UsageError unless the model is a classifier, and the players and fills fit it."""

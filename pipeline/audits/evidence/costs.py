@@ -16,7 +16,7 @@ ROWS_PER_REQUEST = 2
 
 
 class EvidenceCosts(WorkCosts[AuditWork]):
-    """Estimates the costs of the search for evidence."""
+    """The forward passes that a search for evidence is expected to take."""
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
         """Return the typical number of forward passes of one image. Most only rank candidates."""

@@ -11,21 +11,21 @@ from typing import Any
 
 from ...core.storage import RunDir
 from ...core.storage.writer import recover_staging
-from ...studies.base.registry import Settlement, build_costs, build_work
+from ...studies.base.registry import CompletedSettings, build_costs, build_work
 from ..fast_copies import FAST_PRECISIONS, Choice, choose_ranking_precision, is_worth_a_copy
 from .work import AuditWork
 
 
-def settle(
+def complete_settings(
     run: RunDir, settings: Mapping[str, Any], work: AuditWork, list_devices: Callable[[], set[str]]
-) -> Settlement:
+) -> CompletedSettings:
     """Return the work and its settings with the chosen precision as `engine.ranking`."""
     precision, message = choose_ranking(run, settings, work, list_devices)
     settings = {**settings, "engine": {**settings["engine"], "ranking": precision}}
     if precision == work.ranking:
-        return Settlement(work, settings, precision, message)
+        return CompletedSettings(work, settings, precision, message)
     rebuilt = build_work(work.kind.study, settings, model=work.model)
-    return Settlement(rebuilt, settings, precision, message)
+    return CompletedSettings(rebuilt, settings, precision, message)
 
 
 def choose_ranking(

@@ -83,7 +83,7 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
 
 
 def build_costs(work: StepWork) -> WorkCosts:
-    """Return the estimates of a step's costs."""
+    """Return the object that estimates the forward passes of a step."""
     if isinstance(work, ForegroundWork):
         return ForegroundCosts(work)
     return GroupCosts(work) if isinstance(work, GroupWork) else WorkCosts(work)

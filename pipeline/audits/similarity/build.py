@@ -46,7 +46,7 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
 
 
 def build_costs(work: Work) -> WorkCosts:
-    """Return the estimates of a step's costs."""
+    """Return the object that estimates the forward passes of a step."""
     return MatchCosts(work) if isinstance(work, MatchWork) else WorkCosts(work)
 
 

@@ -131,7 +131,7 @@ def _decode_keypoints(row: Row) -> Keypoints:
 
 
 class MatchCosts(WorkCosts[MatchWork]):
-    """Estimates the costs of matching images with the audited pictures."""
+    """The expected forward passes for matching images with the audited pictures."""
 
     def estimate_worker_bytes(self) -> int:
         """Return the size of the index and the cached pictures, which each worker builds anew."""

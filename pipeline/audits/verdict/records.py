@@ -8,7 +8,7 @@ from ...analysis.report.tables import Table, format_interval
 from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...data.key_lists import format_key_list
-from ...migrations.audits import recover_failure_groups
+from ...migrations.audits import upgrade_failure_groups
 from .accuracy import name_rate_columns
 from .checks import Problem
 from .leaks import CLEAN_LIST_PATH
@@ -41,7 +41,7 @@ def read_verdict_record(run: Storage, verdict: Verdict) -> dict[str, Any]:
         return stored
     record = build_json(verdict)
     is_same_model = is_own and stored.get("accuracy") == verdict.accuracy
-    if is_same_model and (groups := recover_failure_groups(stored)) is not None:
+    if is_same_model and (groups := upgrade_failure_groups(stored)) is not None:
         record["failure_groups"] = groups
     return record
 

@@ -7,11 +7,11 @@ from .files import Storage
 TASKS_FOLDER = "tasks"
 
 
-def locate_task(out: str, array_name: str, task: int, n_tasks: int) -> str:
+def locate_task_directory(out: str, array_name: str, task: int, n_tasks: int) -> str:
     """Return the run directory of one task of an array."""
     return Storage(out).location(TASKS_FOLDER, array_name, f"{task}-of-{n_tasks}")
 
 
 def is_task_directory(location: str) -> bool:
-    """Check whether `locate_task` has named a location."""
+    """Check whether a location is the run directory of a task of some array."""
     return re.search(rf"/{TASKS_FOLDER}/[^/]+/\d+-of-\d+/?$", location) is not None

@@ -48,8 +48,8 @@ class Acceleration:
         """Whether `encode` computes only once what the rows of a batch have in common."""
         return isinstance(self.packed_body, SharingNetwork)
 
-    def forget_network(self) -> Acceleration:
-        """Return an acceleration with the same precision, and nothing derived from a network."""
+    def drop_prepared_weights(self) -> Acceleration:
+        """Keep the precision, but none of the weights and code prepared for the old network."""
         return Acceleration(is_mixed=self.is_mixed)
 
     def encode(self, model: Model, x_BCHW: Tensor) -> Tensor:

@@ -40,7 +40,7 @@ from ...core.system.logged_warnings import is_warning, print_warnings
 from ...core.system.pipe_permission import allow_pipes
 from ...core.system.store_listings import close_azure_clients, release_file_systems
 from ...core.system.terminal import guard_output
-from ...data.moving import use_command_places
+from ...data.moving import use_command_locations
 from ...errors import MultilineUsageError, RunError, UsageError
 from ..run.requested_gpus import check_requested_gpu
 from ..run.settings import TORCH_ENVIRONMENT
@@ -247,7 +247,7 @@ class Command:
             cells = list(valid_cells if sweeps_out else islice(valid_cells, 1))
             for settings in cells:
                 check_output_files(self.name, settings, is_sweep=True)
-            with _use_places_of(cells):
+            with _use_locations_of(cells):
                 sweep = separate_swept_datasets(self.name, sweep, overrides)
                 if self.sweep:
                     sys.exit(self.sweep(sweep))
@@ -258,7 +258,7 @@ class Command:
         settings.pop("sweep", None)
         _prepare_machine([settings])
         check_output_files(self.name, settings)
-        with _use_places_of([settings]):
+        with _use_locations_of([settings]):
             self.job(separate_from_stored_datasets(self.name, settings, overrides))
 
 
@@ -299,10 +299,10 @@ def entry_point(
     return build_command
 
 
-def _use_places_of(cells: Sequence[Mapping[str, Any]]) -> AbstractContextManager[None]:
+def _use_locations_of(cells: Sequence[Mapping[str, Any]]) -> AbstractContextManager[None]:
     """Tell the datasets of a command its run directories, and where their images have moved."""
     directories = [cell["out"] for cell in cells if cell.get("out")]
-    return use_command_places(directories, cells[0].get("shards") if cells else None)
+    return use_command_locations(directories, cells[0].get("shards") if cells else None)
 
 
 def _list_search_paths(flags: Mapping[str, str]) -> list[str]:

@@ -25,7 +25,7 @@ class DriverModel:
     """Keeps the model on the CPU, and what is known about it, until a run needs another model.
 
     Attributes:
-        announced_choice: The `Settlement.choice` that was last announced for this model.
+        announced_choice: The `CompletedSettings.choice` that was last announced for this model.
         recomputed_fingerprints: `Evidence.fingerprints` for this model, by study.
     """
 

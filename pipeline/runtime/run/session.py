@@ -228,11 +228,13 @@ class RunSession(ExitStack):
             work, request, sites = self._build_request(study, settings, options)
             resolved = self.model.resolve_facts(settings, work).update_settings(request.settings)
             if resolved != request.settings:
-                work, request = _apply_facts(resolved, work, request)
+                work, request = _apply_label_check(resolved, work, request)
                 sites = self._open_sites(resolved, options, work)
             self._try_own_code(directory, request, options, work, code, sites)
-        if settle := registry.load_settler(study.name):
-            work, request = self._settle(settle, directory, options, work, request)
+        if complete_settings := registry.load_settings_completer(study.name):
+            work, request = self._complete_settings(
+                complete_settings, directory, options, work, request
+            )
             sites = self._open_sites(request.settings, options, work)
         if request.settings["dataset"] != options.dataset:
             cache_key = None  # Only the model can tell how the labels are read.
@@ -433,9 +435,9 @@ class RunSession(ExitStack):
         if trials.forget_overtaken():
             code.run_trials(trials, request.settings, work, sites)
 
-    def _settle(
+    def _complete_settings(
         self,
-        settle: registry.Settler,
+        complete_settings: registry.SettingsCompleter,
         directory: RunDir,
         options: RunOptions,
         work: Work,
@@ -448,11 +450,11 @@ class RunSession(ExitStack):
             return {"gpu" if "num_gpus" in group.resources else "cpu" for group in groups}
 
         with translate_write_errors(directory.out):
-            settled = settle(directory, request.settings, work, list_devices)
-        if settled.message and settled.choice != self.model.announced_choice:
-            _log(settled.message)
-            self.model.announced_choice = settled.choice
-        return settled.work, build_request(settled.work, settled.settings, request.images)
+            completed = complete_settings(directory, request.settings, work, list_devices)
+        if completed.message and completed.choice != self.model.announced_choice:
+            _log(completed.message)
+            self.model.announced_choice = completed.choice
+        return completed.work, build_request(completed.work, completed.settings, request.images)
 
     def _open_rows(self, directory: RunDir, request: RunRequest, retry: str) -> CurrentRows:
         """Pair a request with the locked run directory."""
@@ -593,7 +595,9 @@ class RunSession(ExitStack):
         return outcome
 
 
-def _apply_facts(settings: Settings, work: Work, request: RunRequest) -> tuple[Work, RunRequest]:
+def _apply_label_check(
+    settings: Settings, work: Work, request: RunRequest
+) -> tuple[Work, RunRequest]:
     """Return the work and the request for settings that hold the result of the label check.
 
     The work is built again only if the check has found that the labels must be ignored.

@@ -27,7 +27,7 @@ class StudyEntry:
         stage: What the progress display calls its work, if not by the study's own name.
         own_setting: A setting that only this study's command has, by which settings are recognised.
         only_method: The column `method` of all rows, if the command has no setting `methods`.
-        settled_by: The module whose function `settle` is the study's `Settler`, if it has one.
+        settings_module: The module with the study's function `complete_settings`, if it has one.
         judges_model: Whether the command itself reports a poor accuracy, or mixed splits, as its
             result. The shared checks then do not stop it for these.
     """
@@ -38,7 +38,7 @@ class StudyEntry:
     stage: str = ""
     own_setting: str = ""
     only_method: str = ""
-    settled_by: str = ""
+    settings_module: str = ""
     judges_model: bool = False
 
 

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 OnTable = Callable[[str], None]
 
 
-class Settlement(NamedTuple):
+class CompletedSettings(NamedTuple):
     """A run's work and settings, after its study has decided a setting that the user left open.
 
     Attributes:
@@ -50,7 +50,7 @@ class Settlement(NamedTuple):
     message: str
 
 
-Settler = Callable[[RunDir, Settings, Any, Callable[[], set[str]]], Settlement]
+SettingsCompleter = Callable[[RunDir, Settings, Any, Callable[[], set[str]]], CompletedSettings]
 """Takes the locked directory, the settings and the work of a run before any row is computed. The
 last argument waits for the workers, and returns their kinds of device: `cpu`, `gpu` or both."""
 
@@ -104,28 +104,30 @@ def build_work(
 
 
 def build_checks(work: Work) -> WorkChecks:
-    """Return the tests of a work, as its study defines them."""
+    """Return the checks that the work's study makes before it computes any row."""
     from .work.checks import WorkChecks
 
     return getattr(_import_study_module(work.kind.study, "build"), "build_checks", WorkChecks)(work)
 
 
 def build_costs(work: Work) -> WorkCosts:
-    """Return the estimates of a work's costs, as its study defines them."""
+    """Return the object with which the work's study estimates its forward passes and memory."""
     from .work.costs import WorkCosts
 
     return getattr(_import_study_module(work.kind.study, "build"), "build_costs", WorkCosts)(work)
 
 
-def load_settler(study: str) -> Settler | None:
+def load_settings_completer(study: str) -> SettingsCompleter | None:
     """Import the function with which a study completes the settings of a run, if it has one."""
-    module_name = find_study(study).settled_by
-    return import_module(f"...{module_name}", __package__).settle if module_name else None
+    module_name = find_study(study).settings_module
+    if not module_name:
+        return None
+    return import_module(f"...{module_name}", __package__).complete_settings
 
 
 def load_row_kinds() -> list[RowKind]:
     """Return the row kind of every study, without importing PyTorch."""
-    return [load_row_kind(name) for name in _list_reported_studies()]
+    return [load_row_kind(name) for name in _list_studies_in_report()]
 
 
 def load_row_kind(study: str) -> RowKind:
@@ -160,14 +162,14 @@ def summarize_run(
     Raises:
         UsageError: If the subset cannot be formed, or if no study has rows.
     """
-    scopes = dict.fromkeys(_list_reported_studies()) if scopes is None else scopes
+    scopes = dict.fromkeys(_list_studies_in_report()) if scopes is None else scopes
 
     def open_study(kind: RowKind) -> RunView:
         """Open the rows of one study."""
         scope = scopes[kind.study]
         return scope.open(out, kind) if scope else open_rows(out, kind, options.rows)
 
-    runs = [open_study(load_row_kind(name)) for name in _list_reported_studies() if name in scopes]
+    runs = [open_study(load_row_kind(name)) for name in _list_studies_in_report() if name in scopes]
     for run in runs:
         if not find_study(run.kind.study).judges_model:
             check_subset(run, options.subset, options.label_check)
@@ -204,7 +206,7 @@ def conclude_studies(summaries: Sequence[StudySummary], options: AggregationOpti
     return Conclusion()
 
 
-def _list_reported_studies() -> list[str]:
+def _list_studies_in_report() -> list[str]:
     """Return the names of the studies whose rows are results, in the order of a report."""
     return [entry.name for entry in list_studies() if not entry.is_intermediate]
 

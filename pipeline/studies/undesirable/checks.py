@@ -1,4 +1,4 @@
-"""Test that masks can be optimised with a model and with the configured variants."""
+"""Check that masks can be optimised with a model and with the configured variants."""
 
 from dataclasses import replace
 
@@ -15,7 +15,7 @@ from .work import MasksWork
 
 
 class MasksChecks(WorkChecks[MasksWork]):
-    """Tests the work of `pixel-quorum undesirable`."""
+    """The checks that must pass before `pixel-quorum undesirable` optimises any mask."""
 
     def check_settings(self) -> None:
         """Check the model, the greedy grid and the variants, and run one optimisation step."""

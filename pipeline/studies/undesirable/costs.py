@@ -14,7 +14,7 @@ TYPICAL_MASK_AREA = 0.02
 
 
 class MasksCosts(WorkCosts[MasksWork]):
-    """Estimates the costs of `pixel-quorum undesirable`."""
+    """The forward passes that `pixel-quorum undesirable` is expected to take."""
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
         """Return the expected number of forward passes for the requested rows of one image.

@@ -136,7 +136,7 @@ class GroupWork(StepWork):
 
 
 class GroupCosts(WorkCosts[GroupWork]):
-    """Estimates the costs of a step that processes groups of images."""
+    """The expected forward passes of a step that processes groups of images."""
 
     def measure_smallest_request(self) -> tuple[int, int]:
         """Return how many images one group may hold at a time, and the tokens per image.

@@ -172,7 +172,7 @@ def _to_pixels(image: DetectionImage) -> Tensor:
 
 
 class ForegroundCosts(WorkCosts[ForegroundWork]):
-    """Estimates the costs of the step, whose requests go to the encoder."""
+    """The expected forward passes of the step, which runs the encoder instead of the model."""
 
     def measure_smallest_request(self) -> tuple[int, int]:
         """Return the size of the smallest encoder batch: its images, and the tokens per image."""

@@ -166,7 +166,9 @@ class Worklist:
         for image in self.images:
             shard, number = self._locate(image)
             known_W = shard.order_part_nW[number] >= 0
-            if kept := self.costs.list_results_with_heatmap(self.get_shard_and_key(image)[1]):
+            if kept := self.costs.list_results_with_stored_heatmap(
+                self.get_shard_and_key(image)[1]
+            ):
                 known_W |= [key in kept for key, _ in self._row_ids]
             counts[shard.missing_nW[number].tobytes(), known_W.tobytes()] += 1
         return [

@@ -2,7 +2,7 @@
 
 from .base import KnownRows, RequestedRows, Row, Work
 from .class_matching import (
-    MatchOptions,
+    ClassMatchOptions,
     match_classes,
     resolve_target,
 )
@@ -21,8 +21,8 @@ from .provenance import build_provenance
 
 __all__ = [
     "SCHEMA_VERSION",
+    "ClassMatchOptions",
     "KnownRows",
-    "MatchOptions",
     "RequestedRows",
     "Row",
     "Work",

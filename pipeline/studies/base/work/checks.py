@@ -1,4 +1,4 @@
-"""The base class of the tests that a study's work must pass before any row is computed."""
+"""The base class of the checks that a study's work must pass before any row is computed."""
 
 import logging
 from collections.abc import Iterable, Iterator
@@ -31,7 +31,10 @@ class ModelFiles(NamedTuple):
 
 @dataclass(frozen=True)
 class WorkChecks[StudyWork: Work]:
-    """Tests a work. A study with tests of its own returns a subclass from its `build_checks`."""
+    """The checks of settings, labels and the user's code that come before the first row.
+
+    A study with checks of its own returns a subclass from its `build_checks`.
+    """
 
     work: StudyWork
 
@@ -51,7 +54,10 @@ class WorkChecks[StudyWork: Work]:
         return []
 
     def iter_trial_subjects(self) -> Iterator[Subject]:
-        """Yield the user's code behind the rows. Try each before asking for the next."""
+        """Yield each function, plugin and network of the user that needs a trial before the run.
+
+        Finish the trial of one subject before asking for the next.
+        """
         return iter(())
 
     def read_trial_image(self, ref: SampleRef, subject: Subject) -> TrialImage:

@@ -37,7 +37,7 @@ INHERITED_NAMES_KEY = "inherited_class_names"
 
 
 @dataclass(frozen=True, kw_only=True)
-class MatchOptions:
+class ClassMatchOptions:
     """The settings that decide for which output of a model each label stands.
 
     Attributes:

@@ -28,7 +28,10 @@ class Forecast(Protocol):
 
 @dataclass(frozen=True)
 class WorkCosts[StudyWork: Work]:
-    """Estimates a work's costs. A study can return a subclass from its `build_costs`."""
+    """The expected forward passes and memory, from which a run plans its workers and its time.
+
+    A study with estimates of its own returns a subclass from its `build_costs`.
+    """
 
     work: StudyWork
 
@@ -43,7 +46,7 @@ class WorkCosts[StudyWork: Work]:
         """
         return self.work.forwards_per_row * len(requested)
 
-    def list_results_with_heatmap(self, image_key: str) -> list[str]:
+    def list_results_with_stored_heatmap(self, image_key: str) -> list[str]:
         """Return the keys of the results whose method has kept a heatmap of an image."""
         return []
 

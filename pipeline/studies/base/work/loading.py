@@ -29,7 +29,7 @@ from ....models.weight_files.weights import split_source
 from .class_level import fit_class_level, fit_label_column
 from .class_matching import (
     ClassMatch,
-    MatchOptions,
+    ClassMatchOptions,
     inherit_class_names,
     match_classes,
     resolve_target,
@@ -107,7 +107,7 @@ def open_dataset_for_model(settings: Mapping[str, Any], model: Model) -> Matched
             "methods is empty. Choose at least one method, such as "
             "methods=[moxi_insertion,gradcam]."
         )
-    options = MatchOptions.from_settings(settings)
+    options = ClassMatchOptions.from_settings(settings)
     data, model, classes = match_dataset(options, build_dataset(settings), model)
     target = resolve_target(settings["target"], classes.names)
     if target == "label" and classes.attribute is not None:
@@ -125,7 +125,7 @@ def open_dataset_for_model(settings: Mapping[str, Any], model: Model) -> Matched
 
 
 def match_dataset(
-    options: MatchOptions, data: Shards, model: Model
+    options: ClassMatchOptions, data: Shards, model: Model
 ) -> tuple[Shards, Model, ClassMatch]:
     """Decide for which output each label stands. Every command and check decides it here.
 
