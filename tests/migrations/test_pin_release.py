@@ -8,7 +8,7 @@ import pytest
 
 from tests.migrations.test_release_d8debf47 import N_ROWS, write_runs
 from tests.support.pin_release import write_archive
-from tests.support.releases import get_archive_path, unpack_release
+from tests.support.releases import get_archive_path, unpack_archive
 
 
 def list_run_files(archive_path):
@@ -23,6 +23,6 @@ def test_a_new_archive_has_the_files_and_the_rows_of_the_stored_archive(tmp_path
     write_archive("00000000", write_runs, path)
     assert list_run_files(path) >= list_run_files(get_archive_path("d8debf47"))
     assert path.stat().st_size < 400_000
-    with unpack_release("00000000", path):
+    with unpack_archive("00000000", path):
         assert {out: pq.read_table(f"{out}/results").num_rows for out in N_ROWS} == N_ROWS
         assert Path("joined/scope/joined-inputs.json").exists() and not Path("promoted").exists()

@@ -13,7 +13,7 @@ from importlib.metadata import version
 from pathlib import Path
 
 from tests.support.processes import ROOT
-from tests.support.releases import get_archive_path, unpack_release
+from tests.support.releases import get_archive_path, unpack_archive
 
 RELEASE_WITH_INPUTS = "d8debf47"
 INPUTS = ("pets", "masks", "pets.pth", "swapped.pth", "vit.pth", "mine.py")
@@ -26,7 +26,7 @@ LEFT_OUT = (
 
 def write_archive(commit: str, write_runs: Callable[[], None], archive_path: Path) -> None:
     """Call `write_runs` beside the inputs, in the directory in which the tests will unpack them."""
-    with unpack_release(commit, get_archive_path(RELEASE_WITH_INPUTS)):
+    with unpack_archive(commit, get_archive_path(RELEASE_WITH_INPUTS)):
         for path in Path().iterdir():
             if path.name not in INPUTS:
                 shutil.rmtree(path)
@@ -39,7 +39,7 @@ def write_archive(commit: str, write_runs: Callable[[], None], archive_path: Pat
 def _is_kept(name: str) -> bool:
     path = Path(name)
     if path.parent.name == "tables":
-        return path.name == "results.csv"
+        return path.name in ("results.csv", "custom")
     return not any(map(path.match, LEFT_OUT))
 
 

@@ -33,7 +33,7 @@ def use_released_draws():
 
 
 @contextmanager
-def unpack_release(commit: str, archive_path: Path | None = None):
+def unpack_archive(commit: str, archive_path: Path | None = None):
     """Work in the directory in which a release's archive was made, whose path its files hold."""
     directory = Path(f"/tmp/pixel-quorum-{commit}")
     with FileLock(f"{directory}.lock"):
@@ -41,9 +41,16 @@ def unpack_release(commit: str, archive_path: Path | None = None):
         directory.mkdir(mode=0o700)
         with tarfile.open(archive_path or get_archive_path(commit)) as archive:
             archive.extractall(directory)
-        with chdir(directory), use_released_draws():
+        with chdir(directory):
             yield
         shutil.rmtree(directory)
+
+
+@contextmanager
+def unpack_release(commit: str):
+    """Work in the archive of a release before 0.8.0, and compute intervals as that release did."""
+    with unpack_archive(commit), use_released_draws():
+        yield
 
 
 def read_row_files(out):
