@@ -1,6 +1,6 @@
 """The forward passes and the memory that the main job's work needs."""
 
-from collections.abc import Container
+from collections.abc import Container, Sequence
 from dataclasses import is_dataclass
 
 import torch
@@ -30,11 +30,12 @@ class CurvesCosts(WorkCosts[CurvesWork]):
         """Return the expected number of forward passes for the requested rows of one image."""
         return count_forwards(self.work.results, self.work.n_players, requested, known).total()
 
-    def list_results_with_stored_heatmap(self, image_key: str) -> list[str]:
-        """Return the keys of the results whose method has kept a heatmap of an image."""
-        stores = self.work.heatmap_stores.items()
-        names = [name for name, store in stores if store.has_image(image_key)]
-        return [key for key, result in self.work.results.items() if result.method in names]
+    def mark_stored_heatmaps(self, image_keys: Sequence[str]) -> dict[str, list[bool]]:
+        """Return for the key of each result whether its method has kept each image's heatmap."""
+        stores = self.work.heatmap_stores
+        is_kept = {name: list(map(store.has_image, image_keys)) for name, store in stores.items()}
+        results = self.work.results.items()
+        return {key: is_kept[result.method] for key, result in results if result.method in is_kept}
 
     @property
     def can_share_gpu(self) -> bool:

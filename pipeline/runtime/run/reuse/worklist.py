@@ -6,7 +6,7 @@ the number of rows of an image.
 """
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -162,19 +162,26 @@ class Worklist:
     @cached_property
     def _patterns(self) -> list[tuple[RequestedRows, Collection[object], int]]:
         """Each distinct list of missing rows, those that need no method, and its images' number."""
+        positions_by_shard = defaultdict[int, list[int]](list)
+        for shard_number, position in self.images:
+            positions_by_shard[shard_number].append(position)
         counts = Counter[tuple[bytes, bytes]]()
-        for image in self.images:
-            shard, number = self._locate(image)
-            known_W = shard.order_part_nW[number] >= 0
-            if kept := self.costs.list_results_with_stored_heatmap(
-                self.get_shard_and_key(image)[1]
-            ):
-                known_W |= [key in kept for key, _ in self._row_ids]
-            counts[shard.missing_nW[number].tobytes(), known_W.tobytes()] += 1
+        for shard_number, positions in positions_by_shard.items():
+            missing_nW, known_nW = self._mark_rows(self.shards[shard_number], positions)
+            counts.update(zip(map(bytes, missing_nW), map(bytes, known_nW), strict=True))
         return [
             (list(compress(self._row_ids, missing)), set(compress(self._row_ids, known)), n_images)
             for (missing, known), n_images in counts.items()
         ]
+
+    def _mark_rows(self, shard: ShardWork, positions: list[int]) -> tuple[np.ndarray, np.ndarray]:
+        """Mark the rows that some images lack, and the rows with a stored order or heatmap."""
+        numbers = shard.positions.searchsorted(positions)
+        known_nW = shard.order_part_nW[numbers] >= 0
+        kept = self.costs.mark_stored_heatmaps(shard.index.keys.take(positions).to_pylist())
+        for column, (result_key, _) in enumerate(self._row_ids):
+            known_nW[:, column] |= kept.get(result_key, False)
+        return shard.missing_nW[numbers], known_nW
 
     def _locate(self, image: Image) -> tuple[ShardWork, int]:
         """Return an image's shard, and its number among the shard's requested images."""

@@ -46,9 +46,12 @@ class WorkCosts[StudyWork: Work]:
         """
         return self.work.forwards_per_row * len(requested)
 
-    def list_results_with_stored_heatmap(self, image_key: str) -> list[str]:
-        """Return the keys of the results whose method has kept a heatmap of an image."""
-        return []
+    def mark_stored_heatmaps(self, image_keys: Sequence[str]) -> dict[str, list[bool]]:
+        """Return for the key of each result whether its method has kept each image's heatmap.
+
+        A result whose method keeps no heatmaps may be left out.
+        """
+        return {}
 
     def estimate_worker_bytes(self) -> int:
         """Estimate the memory that a worker needs besides its model, once it gets an image.
