@@ -18,6 +18,7 @@ from pixel_quorum.core.components.user_code import functions
 from pixel_quorum.curves.joining import join_runs
 from pixel_quorum.curves.kept_heatmaps import decode_heatmaps, encode_heatmaps
 from pixel_quorum.inference.game.session import CoroutineCost, ImageSession
+from pixel_quorum.runtime.run.reuse.worklist import Worklist
 from tests.support import pets
 from tests.support.commands import run_job_inline
 
@@ -149,6 +150,22 @@ def test_damaged_and_unfinished_files_are_replaced(run):
 
 
 @pytest.mark.thorough
+def test_the_estimate_of_a_run_leaves_out_the_passes_of_kept_heatmaps(run, monkeypatch):
+    estimates, shuffle = [], Worklist.shuffle
+
+    def record_estimate(worklist, *arguments):
+        estimates.append(worklist.n_forwards)
+        return shuffle(worklist, *arguments)
+
+    rise = ("methods=[rise,random_0]", "methods.rise.forwards=40")
+    run(*rise, "players.grid=4", "dataset.limit=2")
+    monkeypatch.setattr(Worklist, "shuffle", record_estimate)
+    run(*rise, "players.grid=2")
+    run(*rise, "players.grid=2", out="fresh")
+    with_two_kept, with_none_kept = estimates
+    assert with_none_kept - with_two_kept == 2 * 40
+
+
 def test_cheap_heatmaps_are_not_kept(run):
     assert run("methods=[saliency,gradcam]")
     assert not Path("run/kept-heatmaps").exists()
