@@ -30,8 +30,12 @@ class CurvesCosts(WorkCosts[CurvesWork]):
         """Return the expected number of forward passes for the requested rows of one image."""
         return count_forwards(self.work.results, self.work.n_players, requested, known).total()
 
-    def mark_stored_heatmaps(self, image_keys: Sequence[str]) -> dict[str, list[bool]]:
-        """Return for the key of each result whether its method has kept each image's heatmap."""
+    def find_kept_heatmaps(self, image_keys: Sequence[str]) -> dict[str, list[bool]]:
+        """Find the images whose heatmaps are on disk already, and thus cost no forward pass.
+
+        Returns:
+            For the key of each result (a method under a metric), one flag for each image.
+        """
         stores = self.work.heatmap_stores
         is_kept = {name: list(map(store.has_image, image_keys)) for name, store in stores.items()}
         results = self.work.results.items()

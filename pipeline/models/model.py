@@ -40,8 +40,8 @@ class Accelerator(Protocol):
         """Whether `encode` runs other layers than those of the model's module."""
         ...
 
-    def drop_prepared_weights(self) -> Accelerator:
-        """Keep the precision, but none of the weights and code prepared for the old network."""
+    def copy_precision_only(self) -> Accelerator:
+        """Return a copy with the same precision, but without packed weights or compiled code."""
         ...
 
     def encode(self, model: Model, x_BCHW: Tensor) -> Tensor:
@@ -104,7 +104,7 @@ class Model:
     def __post_init__(self) -> None:
         # `replace` may have changed the module, and nothing derived from it may outlive it.
         if self.accelerator is not None:
-            object.__setattr__(self, "accelerator", self.accelerator.drop_prepared_weights())
+            object.__setattr__(self, "accelerator", self.accelerator.copy_precision_only())
 
     def encode(self, x_BCHW: Tensor) -> Tensor:
         """Compute the features that the classifier head reads.

@@ -19,7 +19,7 @@ from pixel_quorum.errors import UsageError
 from pixel_quorum.reevaluation import report
 from tests.support import pets
 from tests.support.commands import run_job_inline
-from tests.support.releases import read_row_files, unpack_release
+from tests.support.releases import read_row_files, unpack_release_with_old_intervals
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 PLUGINS = "plugins=[tests]"
@@ -46,7 +46,7 @@ FINDINGS = ("findings", "out=crop", *SEARCH, PLUGINS)
 def stored_baselines(without_report, monkeypatch):
     monkeypatch.setattr(steps, "build_groups", lambda *_: [])
     monkeypatch.setattr(report, "plot_trend", lambda _: "")
-    with unpack_release("d8debf47_baselines"):
+    with unpack_release_with_old_intervals("d8debf47_baselines"):
         yield
 
 

@@ -14,7 +14,7 @@ from pixel_quorum.curves.rows import CURVES
 from pixel_quorum.errors import UsageError
 from tests.support import pets
 from tests.support.commands import run_job_inline
-from tests.support.releases import unpack_release
+from tests.support.releases import unpack_release_with_old_intervals
 
 pytestmark = pytest.mark.usefixtures("one_thread", "stored_runs")
 PLUGINS = "plugins=[tests]"
@@ -34,7 +34,7 @@ def write_runs():
 
 @pytest.fixture
 def stored_runs(without_report):
-    with unpack_release("448260c6_fast_copy"):
+    with unpack_release_with_old_intervals("448260c6_fast_copy"):
         yield
 
 

@@ -10,7 +10,7 @@ from pixel_quorum.core.storage import RunDir
 from pixel_quorum.curves.rows import CURVES
 from tests.migrations.test_release_448260c6 import COMMANDS
 from tests.support.commands import run_job_inline
-from tests.support.releases import unpack_release
+from tests.support.releases import unpack_release_with_old_intervals
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 COLUMNS = ("order", "method_order", "probability", "value")
@@ -18,7 +18,7 @@ COLUMNS = ("order", "method_order", "probability", "value")
 
 @pytest.fixture
 def stored(without_report):
-    with unpack_release("448260c6"):
+    with unpack_release_with_old_intervals("448260c6"):
         yield read_files("recommended")
 
 

@@ -29,7 +29,7 @@ from tests.support.releases import (
     assert_opens_with_stored_numbers,
     read_quantities,
     read_row_files,
-    unpack_release,
+    unpack_release_with_old_intervals,
 )
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -114,7 +114,7 @@ def write_runs():
 
 @pytest.fixture(autouse=True)
 def stored_runs(without_report):
-    with unpack_release("3525cdf3"):
+    with unpack_release_with_old_intervals("3525cdf3"):
         yield
 
 

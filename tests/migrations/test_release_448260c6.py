@@ -26,7 +26,7 @@ from tests.support.releases import (
     list_numbers,
     read_quantities,
     read_row_files,
-    unpack_release,
+    unpack_release_with_old_intervals,
 )
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -87,7 +87,7 @@ def write_runs():
 
 @pytest.fixture(autouse=True)
 def stored_runs(without_report):
-    with unpack_release("448260c6"):
+    with unpack_release_with_old_intervals("448260c6"):
         yield
 
 

@@ -17,7 +17,11 @@ import pixel_quorum
 from tests.support import pets
 from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
-from tests.support.releases import assert_has_numbers, read_row_files, unpack_release
+from tests.support.releases import (
+    assert_has_numbers,
+    read_row_files,
+    unpack_release_with_old_intervals,
+)
 
 pytestmark = pytest.mark.thorough
 DIRECTORY = Path("/tmp/pixel-quorum-71c80537")
@@ -65,7 +69,7 @@ def compare(out: str):
 @pytest.fixture(autouse=True)
 def stored_runs(monkeypatch):
     monkeypatch.syspath_prepend(ROOT / "tests" / "fixtures")
-    with unpack_release("71c80537"):
+    with unpack_release_with_old_intervals("71c80537"):
         yield
 
 

@@ -17,7 +17,7 @@ from tests.support.releases import (
     assert_check_is_repeated_unchanged,
     assert_opens_with_stored_numbers,
     read_row_files,
-    unpack_release,
+    unpack_release_with_old_intervals,
 )
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -69,7 +69,7 @@ def read_steps():
 
 @pytest.fixture(autouse=True)
 def stored_runs(without_report):
-    with unpack_release("b0f71f69"):
+    with unpack_release_with_old_intervals("b0f71f69"):
         yield
 
 

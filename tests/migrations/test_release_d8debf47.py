@@ -18,7 +18,11 @@ import pixel_quorum
 from pixel_quorum.curves.explainer import Explainer
 from tests.support import pets
 from tests.support.commands import run_job_inline
-from tests.support.releases import approximate_stored, read_row_files, unpack_release
+from tests.support.releases import (
+    approximate_stored,
+    read_row_files,
+    unpack_release_with_old_intervals,
+)
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 DATA = ("pets", "dataset.boxes=pets/boxes.csv", "label_check=skip")
@@ -61,7 +65,7 @@ def write_runs():
 
 @pytest.fixture(autouse=True)
 def stored_runs(without_report):
-    with unpack_release("d8debf47"):
+    with unpack_release_with_old_intervals("d8debf47"):
         yield
 
 

@@ -25,7 +25,7 @@ from tests.support.releases import (
     assert_has_numbers,
     is_scored_in_another_box,
     read_row_files,
-    unpack_release,
+    unpack_release_with_old_intervals,
 )
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -57,7 +57,7 @@ REEVALUATE = ("reevaluate", "baseline=main", "plugins=[tests,torch]", "label_che
 
 @pytest.fixture(autouse=True)
 def stored_runs(without_report):
-    with unpack_release("ddbda8a0"):
+    with unpack_release_with_old_intervals("ddbda8a0"):
         yield
 
 

@@ -17,7 +17,7 @@ from tests.support.releases import (
     assert_check_is_repeated_unchanged,
     assert_opens_with_stored_numbers,
     read_row_files,
-    unpack_release,
+    unpack_release_with_old_intervals,
 )
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -47,7 +47,7 @@ def write_runs():
 
 @pytest.fixture(autouse=True)
 def stored_runs(without_report):
-    with unpack_release("ded340ed"):
+    with unpack_release_with_old_intervals("ded340ed"):
         yield
 
 

@@ -15,7 +15,11 @@ import pixel_quorum
 from pixel_quorum.curves.explainer import Explainer
 from tests.support import pets
 from tests.support.commands import run_job_inline
-from tests.support.releases import assert_has_numbers, read_row_files, unpack_release
+from tests.support.releases import (
+    assert_has_numbers,
+    read_row_files,
+    unpack_release_with_old_intervals,
+)
 
 SETUP = (
     "pets",
@@ -36,7 +40,7 @@ COMMANDS = {
 
 @pytest.fixture(autouse=True)
 def stored_runs():
-    with unpack_release("e97d3e4b"):
+    with unpack_release_with_old_intervals("e97d3e4b"):
         yield
 
 

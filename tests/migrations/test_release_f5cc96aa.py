@@ -16,7 +16,7 @@ from tests.support.releases import (
     assert_check_is_repeated_unchanged,
     assert_opens_with_stored_numbers,
     read_row_files,
-    unpack_release,
+    unpack_release_with_old_intervals,
 )
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -42,7 +42,7 @@ def write_runs():
 
 @pytest.fixture(autouse=True)
 def stored_runs(without_report):
-    with unpack_release("f5cc96aa"):
+    with unpack_release_with_old_intervals("f5cc96aa"):
         yield
 
 

@@ -47,7 +47,7 @@ def unpack_archive(commit: str, archive_path: Path | None = None):
 
 
 @contextmanager
-def unpack_release(commit: str):
+def unpack_release_with_old_intervals(commit: str):
     """Work in the archive of a release before 0.8.0, and compute intervals as that release did."""
     with unpack_archive(commit), use_released_draws():
         yield

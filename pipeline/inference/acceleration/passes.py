@@ -48,8 +48,8 @@ class Acceleration:
         """Whether `encode` computes only once what the rows of a batch have in common."""
         return isinstance(self.packed_body, SharingNetwork)
 
-    def drop_prepared_weights(self) -> Acceleration:
-        """Keep the precision, but none of the weights and code prepared for the old network."""
+    def copy_precision_only(self) -> Acceleration:
+        """Return a copy with the same precision, but without packed weights or compiled code."""
         return Acceleration(is_mixed=self.is_mixed)
 
     def encode(self, model: Model, x_BCHW: Tensor) -> Tensor:

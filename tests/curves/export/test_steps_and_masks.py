@@ -31,7 +31,7 @@ from tests.support import pets
 from tests.support.commands import run_job_inline
 from tests.support.files import write_tar
 from tests.support.oracle.networks import build_network
-from tests.support.releases import unpack_release
+from tests.support.releases import unpack_release_with_old_intervals
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread", "without_report")]
@@ -474,7 +474,7 @@ def test_nothing_is_placed_in_original_images_that_a_transform_has_hidden(tmp_pa
 
 
 def test_a_sweep_of_release_0_6_0_is_exported():
-    with unpack_release("3525cdf3"):
+    with unpack_release_with_old_intervals("3525cdf3"):
         steps = load_comparison("sweep").steps.to_pandas()
         assert set(steps.metric) == {"regions"} and steps.masking.nunique() == 2
         assert steps.box_left.notna().all() and steps.interaction.notna().any()

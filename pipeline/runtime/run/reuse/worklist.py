@@ -167,21 +167,29 @@ class Worklist:
             positions_by_shard[shard_number].append(position)
         counts = Counter[tuple[bytes, bytes]]()
         for shard_number, positions in positions_by_shard.items():
-            missing_nW, known_nW = self._mark_rows(self.shards[shard_number], positions)
+            shard = self.shards[shard_number]
+            numbers = shard.positions.searchsorted(positions)
+            missing_nW = shard.missing_nW[numbers]
+            known_nW = self._find_rows_with_stored_attribution(shard, numbers)
             counts.update(zip(map(bytes, missing_nW), map(bytes, known_nW), strict=True))
         return [
             (list(compress(self._row_ids, missing)), set(compress(self._row_ids, known)), n_images)
             for (missing, known), n_images in counts.items()
         ]
 
-    def _mark_rows(self, shard: ShardWork, positions: list[int]) -> tuple[np.ndarray, np.ndarray]:
-        """Mark the rows that some images lack, and the rows with a stored order or heatmap."""
-        numbers = shard.positions.searchsorted(positions)
+    def _find_rows_with_stored_attribution(
+        self, shard: ShardWork, numbers: np.ndarray
+    ) -> np.ndarray:
+        """Return a mask (n, W) of the rows whose order or heatmap is stored, so no method runs.
+
+        `numbers` selects n of the shard's requested images.
+        """
         known_nW = shard.order_part_nW[numbers] >= 0
-        kept = self.costs.mark_stored_heatmaps(shard.index.keys.take(positions).to_pylist())
+        image_keys = shard.index.keys.take(shard.positions[numbers]).to_pylist()
+        kept = self.costs.find_kept_heatmaps(image_keys)
         for column, (result_key, _) in enumerate(self._row_ids):
             known_nW[:, column] |= kept.get(result_key, False)
-        return shard.missing_nW[numbers], known_nW
+        return known_nW
 
     def _locate(self, image: Image) -> tuple[ShardWork, int]:
         """Return an image's shard, and its number among the shard's requested images."""

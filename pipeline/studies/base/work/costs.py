@@ -46,10 +46,12 @@ class WorkCosts[StudyWork: Work]:
         """
         return self.work.forwards_per_row * len(requested)
 
-    def mark_stored_heatmaps(self, image_keys: Sequence[str]) -> dict[str, list[bool]]:
-        """Return for the key of each result whether its method has kept each image's heatmap.
+    def find_kept_heatmaps(self, image_keys: Sequence[str]) -> dict[str, list[bool]]:
+        """Find the images whose heatmaps are on disk already, and thus cost no forward pass.
 
-        A result whose method keeps no heatmaps may be left out.
+        Returns:
+            For the key of each result (a method under a metric), one flag for each image. A result
+            whose method keeps no heatmaps may be left out.
         """
         return {}
 
