@@ -3,7 +3,7 @@
 Start with `run`, which has the sequence of an audit.
 
 Modules:
-    registration: What the audit adds to the registry of studies.
+    registration: The studies and the commands that the audit adds to the library.
     sweep: Auditing several checkpoints, and choosing one.
     reporting: What an audit prints and reports between its steps.
     conclusion: Adding the verdict to an aggregation.

@@ -32,7 +32,6 @@ Settings = Mapping[str, Any]
 
 STUDY_BY_COMMAND = {
     **dict.fromkeys(("run", "plan", "recommend"), "curves"),
-    "audit": "findings",
     "undesirable": "undesirable",
 }
 """The commands that take a data set for a run directory, and the study of their first rows."""
@@ -47,7 +46,7 @@ def separate_from_stored_datasets(
 
     A data set that has been moved or copied keeps its rows, and a name that the user gave stays.
     """
-    if command not in STUDY_BY_COMMAND or _has_given_name(settings["dataset"], overrides):
+    if not _find_first_study(command) or _has_given_name(settings["dataset"], overrides):
         return settings
     old_name = settings["dataset"]["name"]
     name = _StoredDatasets(command, settings).choose_name(settings)
@@ -62,7 +61,7 @@ def separate_from_stored_datasets(
 
 def separate_swept_datasets(command: str, sweep: Sweep, overrides: Sequence[str]) -> Sweep:
     """Return a sweep in which the data sets of one run directory have different names."""
-    if command not in STUDY_BY_COMMAND:
+    if not _find_first_study(command):
         return sweep
     axes = [axis for axis in sweep.axes if axis.option.lstrip("+") in PATH_OPTIONS]
 
@@ -92,6 +91,15 @@ def separate_swept_datasets(command: str, sweep: Sweep, overrides: Sequence[str]
         return replace(cell, options=options, settings=deepcopy(cell.settings))
 
     return replace(sweep, compose=compose)
+
+
+def _find_first_study(command: str) -> str:
+    """Return the study of a command's first rows, or "" if the command takes no data set."""
+    from ...studies.base.catalogue import find_guest_command  # It imports pyarrow.
+
+    if guest_command := find_guest_command(command):
+        return guest_command.first_study
+    return STUDY_BY_COMMAND.get(command, "")
 
 
 def _separate_cells(
@@ -127,7 +135,7 @@ class _StoredDatasets:
         self.paths_by_name: dict[str, set[tuple[str, ...]]] = {}
         self._class_levels: dict[str, int | None] = {}
         with suppress(UsageError, OSError):  # The command explains an unusable directory itself.
-            self._run = RunDir(settings["out"], load_row_kind(STUDY_BY_COMMAND[command]))
+            self._run = RunDir(settings["out"], load_row_kind(_find_first_study(command)))
             for dataset in (stored.dataset for stored in self._run.read_stored_settings()):
                 if paths := _list_paths(dataset):
                     self.paths_by_name.setdefault(dataset["name"], set()).add(paths)

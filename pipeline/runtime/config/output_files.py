@@ -11,71 +11,41 @@ from typing import Any
 
 from braceexpand import braceexpand  # pyright: ignore[reportAttributeAccessIssue]
 
+from ...core.file_patterns import RECORD_FILES, REPORT_FILES, TABLE_SUFFIXES
 from ...errors import UsageError
 
-_TABLE = "{txt,csv,md,tex}"
-_RECORDS = (
-    "config.yaml",
-    "{command,dataset}.txt",
-    "{progress,finished,reported,shards,suspects,decision}.json",
-    "annotations.parquet",
-    "scope/{earlier-samples,last,report,selections,outdated-*,requests-*,stamps-*}.json",
-    "code/{trials,versions-*}.json",
-)
-_REPORT = ("report/index.html", "report/images/[0-9]*.js")
 _CURVES = (
-    *_REPORT,
+    *REPORT_FILES,
     "summary.{csv,parquet}",
     "{curves,comparisons,edits,standings,ranks,interactions,method_styles,profiles}.parquet",
     "{agreement,scores,annotations,extremes,by_attribute}.parquet",
-    f"tables/{{results,results_[0-9],comparisons,changes,maskings,pairs,seeds}}.{_TABLE}",
-    f"tables/{{agreement,agreement_[0-9],cells,highest_confidence,differences}}.{_TABLE}",
-    f"tables/interactions.{_TABLE}",
+    f"tables/{{results,results_[0-9],comparisons,changes,maskings,pairs,seeds}}.{TABLE_SUFFIXES}",
+    f"tables/{{agreement,agreement_[0-9],cells,highest_confidence,differences}}.{TABLE_SUFFIXES}",
+    f"tables/interactions.{TABLE_SUFFIXES}",
 )
-_SWEEP = ("sweep.{csv,parquet,json}", f"tables/{{sweep,cells,models,files}}.{_TABLE}")
-_FINDINGS = (
-    "shards-evidence.json",
-    "findings/{setup,trials,subjects,siblings,duplicates}.json",
-    "report/verdict.json",
-)
-_VERDICT = (
-    *_REPORT,
-    "report/verdict.json",
-    "{audit,findings,failure_groups}.{csv,parquet}",
-    "concepts.parquet",
-    f"tables/{{audit,evidence_maps,findings,context,concepts,outside,accuracy,metrics}}.{_TABLE}",
-    f"tables/{{mistakes,duplicates,leaks,suspected_leaks,label_errors}}.{_TABLE}",
-)
-_AUDIT = (
-    *(*_RECORDS, *_FINDINGS, *_VERDICT),
-    *("{shards-audit,fill_trial}.json", "split_by_unit.csv", "clean_images.txt"),
-)
+_SWEEP = ("sweep.{csv,parquet,json}", f"tables/{{sweep,cells,models,files}}.{TABLE_SUFFIXES}")
 _DRIFT = ("drift.{csv,md,parquet}", "report/drift.html")
 _PACKED = ("manifest.json", "classnames.txt")
 
 FILES_IN_OUT = {
-    **dict.fromkeys(("run", "fig5", "answers", "study"), _RECORDS),
-    "audit": _AUDIT,
+    **dict.fromkeys(("run", "fig5", "answers", "study"), RECORD_FILES),
     "compare": _DRIFT,
     "demo": _PACKED,
-    "findings": _FINDINGS,
     "pack": _PACKED,
-    "recommend": (*_RECORDS, "recommendation.{csv,md}"),
+    "recommend": (*RECORD_FILES, "recommendation.{csv,md}"),
     "reevaluate": (
-        *(*_RECORDS, *_DRIFT),
+        *(*RECORD_FILES, *_DRIFT),
         *("verdict.{json,md,xml}", "pinned.txt", "report/reevaluation.html"),
     ),
-    "setsum": (*_RECORDS, "setsum.png"),
-    "undesirable": (*_RECORDS, "shards-masks.json"),
+    "setsum": (*RECORD_FILES, "setsum.png"),
+    "undesirable": (*RECORD_FILES, "shards-masks.json"),
 }
 """The files that each job may write into the directory `out`, as globs with braces."""
 REPORTS_BY_ROW_FOLDER = {
     "results": _CURVES,
-    "evidence": _VERDICT,
-    "masks": (*_REPORT, "undesirable.{csv,parquet}", f"tables/undesirable.{_TABLE}"),
+    "masks": (*REPORT_FILES, "undesirable.{csv,parquet}", f"tables/undesirable.{TABLE_SUFFIXES}"),
 }
 """The files that `aggregate` may write for each kind of rows."""
-EXPORTED_FINDINGS = ("findings.{csv,parquet}", "{samples,labels,data}.json")
 FILE_SETTINGS = {"evidential": "out", "prototypes": "out", "select": "keys", "show": "file"}
 """The setting that names the file of each job that writes only one."""
 
@@ -100,26 +70,33 @@ def _list_outputs(
 ) -> Iterator[tuple[str, Iterable[str]]]:
     """Yield each directory that a job writes to, with the patterns of its files there."""
     from ...core.storage import Storage
+    from ...studies.base.catalogue import find_guest_command, list_guests
 
     out = settings.get("out") or ""
+    sweep_files = _SWEEP if is_sweep else ()
     if job in FILE_SETTINGS and (path := settings[FILE_SETTINGS[job]]):
         directory, name = posixpath.split(path)
         yield directory or ".", [glob.escape(name)]
     is_promotion = job == "reevaluate" and settings["promote"]
     if job in FILES_IN_OUT and not is_promotion:
-        yield out, [*FILES_IN_OUT[job], *_SWEEP * is_sweep]
+        yield out, [*FILES_IN_OUT[job], *sweep_files]
     if (job in ("run", "fig5") and settings["report"]) or settings.get("join"):
         yield out, _CURVES
     if settings.get("join"):
-        yield out, _RECORDS
+        yield out, RECORD_FILES
     if job == "quickstart":
-        yield f"{out}/curves", [*_RECORDS, *_CURVES]
+        yield f"{out}/curves", [*RECORD_FILES, *_CURVES]
     # A table in the user's own layout is written alone, unless methods get new names as well.
     if job == "aggregate" and (not settings["table"]["name"] or settings["display_names"]):
-        for folder in REPORTS_BY_ROW_FOLDER.keys() & Storage(out).list_names():
-            yield out, REPORTS_BY_ROW_FOLDER[folder]
-    if job == "findings" and settings["to"]:
-        yield settings["to"], EXPORTED_FINDINGS
+        reports = dict(REPORTS_BY_ROW_FOLDER)
+        for guest in list_guests():
+            reports.update(guest.reports_by_row_folder)
+        for folder in reports.keys() & Storage(out).list_names():
+            yield out, reports[folder]
+    if command := find_guest_command(job):
+        yield out, [*command.files_in_out, *sweep_files]
+        if command.exported_files and settings["to"]:
+            yield settings["to"], command.exported_files
 
 
 def _expand(pattern: str) -> Iterable[str]:

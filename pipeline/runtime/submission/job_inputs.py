@@ -28,6 +28,7 @@ from ...data.archive_names import is_archive
 from ...data.file_types import is_junk
 from ...data.locations import to_local_path
 from ...data.patterns import expand_braces, expand_glob
+from ...studies.base.catalogue import find_guest_command
 from ..config.history import read_command_history
 from ..config.shorthands import CHECKPOINT_SUFFIXES
 from .backend import INPUTS_KEY, Backend, Job
@@ -36,7 +37,7 @@ from .job_paths import list_job_paths
 
 logger = logging.getLogger(__name__)
 
-SELF_CONTAINED_JOBS = """answers audit check demo evidential fig5 pack prototypes
+SELF_CONTAINED_JOBS = """answers check demo evidential fig5 pack prototypes
 quickstart recommend run setsum undesirable""".split()
 """The jobs whose settings name all their inputs. The others follow what a run directory holds."""
 
@@ -63,7 +64,7 @@ def inspect_inputs(job: Job, backend: Backend, *, is_offline: bool = False) -> J
     directories = {locate(path.path) for path in paths if path.setting == "out"}
     results = [_try(partial(_exists, out)) for out in directories if out]
     is_last = all(_try(partial(_is_last_command, job, out)) for out in directories if out)
-    is_known = job.name in SELF_CONTAINED_JOBS and None not in (*stamps, *results)
+    is_known = _names_all_inputs(job.name) and None not in (*stamps, *results)
     digest = compute_fingerprint([job.id, backend.runtime, stamps])  # `id=` may replace the ID.
     return replace(
         job,
@@ -87,6 +88,13 @@ def _is_own_product(job: Job, path: str, outputs: Sequence[str]) -> bool:
     """Check whether a job writes a path. Two jobs generate their images and their network."""
     generates_inputs = job.name in ("answers", "setsum")
     return path in outputs or (generates_inputs and path.startswith(tuple(outputs)))
+
+
+def _names_all_inputs(job_name: str) -> bool:
+    """Return whether the settings of a job name everything that it reads."""
+    if guest_command := find_guest_command(job_name):
+        return guest_command.names_all_inputs
+    return job_name in SELF_CONTAINED_JOBS
 
 
 def _is_read_in_place(cell: Mapping[str, Any], backend: Backend) -> bool:

@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-ROW_DIRECTORIES = ["results", "audit", "masks"]
-
 
 @contextmanager
 def track_evaluation(
@@ -102,10 +100,10 @@ class EvaluationTracker:
         return metadata.name_checkpoints(view.read_stored_settings() if scope.entries else ())
 
     def _list_row_files(self, scope: RowScope) -> list[str]:
-        """Return the files that hold rows of a scope, or all directories for an empty scope."""
-        if not scope.entries:
-            return ROW_DIRECTORIES
+        """Return the files that hold rows of a scope, or their directory for an empty scope."""
         kind = load_row_kind(get_study_name(self._settings))
+        if not scope.entries:
+            return [kind.folder]
         view = scope.open(self._options.out, kind)
         counts = view.map_part_tables(["status"], lambda name, table: (name, len(table)))
         return [f"{kind.folder}/{name}" for name, n_rows in counts if n_rows]

@@ -1,10 +1,10 @@
 """List the studies of the library, with what shared code must know about each of them.
 
-A guest package, such as the audit, lists its own studies as `STUDIES` in its module `registration`.
+A guest package, such as the audit, describes what it adds as `GUEST` in its module `registration`.
 The rest of the library works without that package.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 from importlib import import_module
@@ -42,17 +42,59 @@ class StudyEntry:
     judges_model: bool = False
 
 
+@dataclass(frozen=True, kw_only=True)
+class GuestCommand:
+    """What the checks before a command must know about a command of a guest package.
+
+    Attributes:
+        files_in_out: The files that it may write into the directory `out`, as globs with braces.
+        exported_files: The files that it may write into the directory `to`, likewise.
+        first_study: The study of its first rows, if the command takes a data set.
+        names_all_inputs: Whether its settings name all its inputs, so that it follows nothing that
+            a run directory holds.
+    """
+
+    files_in_out: Sequence[str]
+    exported_files: Sequence[str] = ()
+    first_study: str = ""
+    names_all_inputs: bool = False
+
+
+@dataclass(frozen=True, kw_only=True)
+class Guest:
+    """What a guest package adds to the library.
+
+    Attributes:
+        commands: Its commands that write files, by name.
+        reports_by_row_folder: The files that `aggregate` may write for each kind of its rows.
+    """
+
+    studies: Sequence[StudyEntry]
+    commands: Mapping[str, GuestCommand]
+    reports_by_row_folder: Mapping[str, Sequence[str]]
+
+
+@cache
+def list_guests() -> tuple[Guest, ...]:
+    """Return the registrations of the guest packages that this copy of the library has."""
+    return tuple(
+        import_module(f"...{package}.registration", __package__).GUEST
+        for package in GUEST_PACKAGES
+        if has_guest(package)
+    )
+
+
+def find_guest_command(name: str) -> GuestCommand | None:
+    """Return what a guest has registered for a command, or None for any other command."""
+    return next((guest.commands[name] for guest in list_guests() if name in guest.commands), None)
+
+
 @cache
 def list_studies() -> tuple[StudyEntry, ...]:
     """Return the library's studies, in the order in which a report shows them."""
     return (
         StudyEntry(name=MAIN_STUDY, package="curves", stage="Evaluation"),
-        *(
-            entry
-            for package in GUEST_PACKAGES
-            if has_guest(package)
-            for entry in import_module(f"...{package}.registration", __package__).STUDIES
-        ),
+        *(entry for guest in list_guests() for entry in guest.studies),
         StudyEntry(name="first_pass", package="reevaluation.first_pass", is_intermediate=True),
         StudyEntry(
             name="undesirable", package="studies.undesirable", stage="Masks", own_setting="trials"
