@@ -1,8 +1,9 @@
 """Locate the players of stored rows in the original images."""
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from itertools import batched
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -24,6 +25,8 @@ logger = logging.getLogger(__name__)
 BOX_COLUMNS: list[str] = ["fingerprint", "shard", "key", "n_players", "regions"]
 UNKNOWN = -1
 """The value of all coordinates and sizes if the original image is not available."""
+HEADERS_PER_TASK = 16
+"""Handing a task to a thread takes about as long as reading one header from a local disk."""
 Size = tuple[int, int]
 
 
@@ -116,12 +119,14 @@ class BoxFinder:
         except UsageError, OSError:
             return sizes
 
-        def read_size(ref: SampleRef) -> None:
-            with suppress(ValueError, FileNotFoundError, PermissionError):
-                sizes[ref.shard, ref.key] = reader.data.read_size(ref, reader.transform.channels)
+        def read_sizes(refs: Iterable[SampleRef]) -> None:
+            for ref in refs:
+                with suppress(ValueError, FileNotFoundError, PermissionError):
+                    size = reader.data.read_size(ref, reader.transform.channels)
+                    sizes[ref.shard, ref.key] = size
 
         refs = (ref for index, positions in located for ref in index.iter_refs(positions))
-        list(map_ahead(read_size, refs, self._threads))
+        list(map_ahead(read_sizes, batched(refs, HEADERS_PER_TASK, strict=False), self._threads))
         return sizes
 
 
