@@ -3,3 +3,4 @@ _target_: pixel_quorum.data.shards.Shards
 name: setsum
 shards: ${out}/composites/setsum-*.tar
 exif: false
+class_outputs: label  # The command trains the model on these labels.
