@@ -112,11 +112,12 @@ def join_runs(
         # Whatever describes the new rows is written before them, so that any step may be the last.
         with translate_write_errors(out):
             save_earlier_samples(run, [source.run for source in directories])
-            join_images(run, [source.run for source in directories])
             save_requests(run, requests)
             scope.save_as_last(run, is_join=True)
             copying.remove_rows(index, removed_N)
             images.save_outdated(copied_N)
+            # No current row is left whose image the new records would describe wrongly.
+            join_images(run, [source.run for source in directories])
             methods.save()
             images.save_inputs()
             copying.copy_stamps(index, copied_N, kept_N & ~removed_N)

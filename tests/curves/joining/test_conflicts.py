@@ -14,6 +14,7 @@ from pixel_quorum.core.storage import Storage, open_rows
 from pixel_quorum.core.storage.gaps import list_gaps
 from pixel_quorum.curves.joining import join_runs
 from pixel_quorum.curves.rows import CURVES
+from pixel_quorum.data.stored_images import ImageTable
 from pixel_quorum.errors import UsageError
 from tests.curves.joining.runs import (
     BOTH,
@@ -88,13 +89,14 @@ def test_edit_is_compared_with_its_previous_version_and_can_be_undone():
 
 
 @pytest.mark.slow
-def test_join_that_is_interrupted_at_any_write_says_so_and_can_be_repeated(monkeypatch):
+def test_interrupted_join_changes_nothing_or_says_so_and_can_be_repeated(monkeypatch):
     run_slices(BOTH)
     join_runs("earlier", ["part-*"])
     Path("channel.txt").write_text("1")
     save_image("photos/2.png", 20)
     run_slices(BOTH)
     expected = sorted(read_rows("part-0") + read_rows("part-1"))
+    earlier = read_rows("earlier"), ImageTable.load(Storage("earlier")).records
     write = Storage.write
 
     def join_until(out: str, n_writes: int) -> None:
@@ -115,7 +117,9 @@ def test_join_that_is_interrupted_at_any_write_says_so_and_can_be_repeated(monke
             join_until(out, n_writes)
             break
         except KeyboardInterrupt:
-            assert list_gaps(open_rows(out, CURVES)) or read_rows(out) == expected
+            rows = read_rows(out)
+            is_unchanged = (rows, ImageTable.load(Storage(out)).records) == earlier
+            assert is_unchanged or list_gaps(open_rows(out, CURVES)) or rows == expected
         assert not join_runs(out, ["part-*"]).gaps
         assert read_rows(out) == expected
         assert len(list_shown_keys(out)) == 2 * N_IMAGES
