@@ -9,7 +9,7 @@ import threading
 import warnings
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, chdir, contextmanager
 from operator import attrgetter
 from unittest.mock import patch
 
@@ -131,6 +131,10 @@ def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch)
         settings = [*IN_PROCESS, "dataset.identity=none"]
         assert pixel_quorum.repair(out, plugins=["torch"], settings=settings).model is not None
 
+    def promote():
+        with chdir(tmp_path):  # Baselines are kept in the working directory.
+            pixel_quorum.promote(out, "main", plugins=["torch"])
+
     def reevaluate():
         torch.save(biased.state_dict(), weights := tmp_path / "same.pth")
         check = pixel_quorum.reevaluate(
@@ -166,7 +170,11 @@ def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch)
         "load_comparison": lambda: pixel_quorum.load_comparison(
             tmp_path / "curves", plugins=["torch"]
         ),
+        "write_table": lambda: pixel_quorum.write_table(
+            tmp_path / "curves", "mine", plugins=["torch"]
+        ),
         "audit": audit,
+        "promote": promote,
         "repair": repair,
         "reevaluate": reevaluate,
         "load_findings": lambda: fail(lambda: pixel_quorum.load_findings(tmp_path)),

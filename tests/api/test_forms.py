@@ -122,9 +122,11 @@ def expect_preparation(model, data, transform, settings):
     steps = [transforms.ToTensor()]
     if data == "pixel tensors":
         return steps[0]
+    if model == "transformers":  # It has no saved image processor.
+        return None
     if model in ("patched class", "lora") and settings != "whole image":
         steps[:0] = [transforms.Resize(35, Image.BICUBIC), transforms.CenterCrop(32)]
-    if model in ("patched class", "lora", "transformers"):
+    if model in ("patched class", "lora"):
         return transforms.Compose([*steps, transforms.Normalize(0.5, 0.5)])
     imagenet = transforms.Normalize([0.485, 0.456, 0.406], [0.229, 0.224, 0.225])
     return transforms.Compose([*steps, imagenet]) if settings == "whole image" else None

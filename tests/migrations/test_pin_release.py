@@ -21,7 +21,9 @@ def list_run_files(archive_path):
 def test_a_new_archive_has_the_files_and_the_rows_of_the_stored_archive(tmp_path, one_thread):
     path = tmp_path / "new.tar.xz"
     write_archive("00000000", write_runs, path)
-    assert list_run_files(path) >= list_run_files(get_archive_path("d8debf47"))
+    # A search has optimised these curves, so no method is the best, and none is compared with it.
+    missing = list_run_files(get_archive_path("d8debf47")) - list_run_files(path)
+    assert missing == {"estimates/comparisons.parquet"}
     assert path.stat().st_size < 400_000
     with unpack_archive("00000000", path):
         assert {out: pq.read_table(f"{out}/results").num_rows for out in N_ROWS} == N_ROWS
