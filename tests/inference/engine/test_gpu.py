@@ -167,7 +167,9 @@ def test_masked_logits_are_launched_without_waiting_for_the_device():
 def test_mask_loss_on_gpu_matches_cpu():
     cpu, gpu = load("resnet10t", "cpu"), load("resnet10t", "cuda")
     images = draw_images()
-    variants = [Undesirable(anchor=a, steps=30) for a in ("none", "others", "target")] * 2
+    # This network's probability of the target rounds to 0, so only its logarithm has a gradient.
+    anchors = ("none", "others", "target") * 2
+    variants = [Undesirable(anchor=a, steps=30, score="log_probability") for a in anchors]
     result = optimise_masks(gpu, images, [3] * 6, variants, [0] * 6)
     mask_Bcc = result.mask_Bcc.cpu()
     perturbed = variants[0].perturb(images, variants[0].blur(images), mask_Bcc)
