@@ -94,7 +94,7 @@ def separate_swept_datasets(command: str, sweep: Sweep, overrides: Sequence[str]
 
 
 def _find_first_study(command: str) -> str:
-    """Return the study of a command's first rows, or "" if the command takes no data set."""
+    """Return the study whose results a command writes first, or "" if it takes no data set."""
     from ...studies.base.catalogue import find_guest_command  # It imports pyarrow.
 
     if guest_command := find_guest_command(command):

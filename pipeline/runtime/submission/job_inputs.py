@@ -91,7 +91,7 @@ def _is_own_product(job: Job, path: str, outputs: Sequence[str]) -> bool:
 
 
 def _names_all_inputs(job_name: str) -> bool:
-    """Return whether the settings of a job name everything that it reads."""
+    """Return whether all input files of a job can be found from its settings alone."""
     if guest_command := find_guest_command(job_name):
         return guest_command.names_all_inputs
     return job_name in SELF_CONTAINED_JOBS

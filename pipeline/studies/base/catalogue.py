@@ -44,12 +44,14 @@ class StudyEntry:
 
 @dataclass(frozen=True, kw_only=True)
 class GuestCommand:
-    """What the checks before a command must know about a command of a guest package.
+    """The inputs and outputs of a command from an optional package, such as `pixel-quorum audit`.
+
+    Shared code reads them to protect users' files, name data sets, and skip finished jobs.
 
     Attributes:
         files_in_out: The files that it may write into the directory `out`, as globs with braces.
         exported_files: The files that it may write into the directory `to`, likewise.
-        first_study: The study of its first rows, if the command takes a data set.
+        first_study: The study whose results it writes first, or "" if it takes no data set.
         names_all_inputs: Whether its settings name all its inputs, so that it follows nothing that
             a run directory holds.
     """
@@ -62,7 +64,7 @@ class GuestCommand:
 
 @dataclass(frozen=True, kw_only=True)
 class Guest:
-    """What a guest package adds to the library.
+    """The studies and commands of an optional package, such as `audits`, which may be absent.
 
     Attributes:
         commands: Its commands that write files, by name.
@@ -76,7 +78,7 @@ class Guest:
 
 @cache
 def list_guests() -> tuple[Guest, ...]:
-    """Return the registrations of the guest packages that this copy of the library has."""
+    """Return the studies and commands of each optional package that is installed."""
     return tuple(
         import_module(f"...{package}.registration", __package__).GUEST
         for package in GUEST_PACKAGES
@@ -85,7 +87,7 @@ def list_guests() -> tuple[Guest, ...]:
 
 
 def find_guest_command(name: str) -> GuestCommand | None:
-    """Return what a guest has registered for a command, or None for any other command."""
+    """Look up an optional package's command, such as `audit`. Built-in commands give None."""
     return next((guest.commands[name] for guest in list_guests() if name in guest.commands), None)
 
 
